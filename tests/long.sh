@@ -29,7 +29,7 @@
 #   install     the archive, the package and `cargo install --git` each run the guides; `cargo package` works
 #   machines    the package, the runbook, the unit of `sync` and kubeadm's migration on booted machines; needs root
 #   mutants     every planted bug is detected
-#   releases    members of earlier releases and of this one form a cluster
+#   releases    members of this release form a cluster with those of the last one, and of a next one
 #   platforms   the code compiles for macOS and Windows; members on x86-64 and emulated arm64 have the same data
 #
 # Each step stops its own processes, is limited to an hour and a half, and prints how many tests it ran and what it

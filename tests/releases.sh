@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the releases that users upgrade from, and a next release. Then runs `tests/process/compatibility/releases.rs`, which
-# mixes members of each release with members of this tree.
+# Builds the last release and a next one. Then runs `tests/process/compatibility/releases.rs`, which mixes members of
+# each with members of this tree.
 #
 #   tests/releases.sh [--last] [FILTER...]
 #   tests/releases.sh --server               only builds the last release, and prints the path of its server
@@ -19,24 +19,12 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# Releases 0.1.0 to 0.8.0, which have the feature levels 0 to 7. The first one has log format 1, and the others format 2.
+# Release 0.8.0.
 last=95dcf05b
-releases=(7d85cd2 bd8c99c 17a4ed03 78caaeb6 cc3e93fe f17c718c 3a52d1ba "$last" next)
-# The modules whose tests run with each release, as regular expressions. A new module runs with the last release.
-declare -A modules=(
-    [7d85cd2]=since_0_1
-    [bd8c99c]=since_0_1
-    [17a4ed03]='since_0_[13]'
-    [78caaeb6]='since_0_[134]'
-    [cc3e93fe]='since_0_[1345]'
-    # since_0_5 to since_0_7 check what those releases refused or lacked, so each needs exactly its release.
-    [f17c718c]='since_0_[1346]'
-    [3a52d1ba]='since_0_[1347]'
-    [$last]='since_0_[^567]'
-    [next]=next
-)
+# Each has a module of tests with its name.
+releases=(last next)
 if [ "${1:-}" = --last ]; then
-    releases=("$last")
+    releases=(last)
     shift
 fi
 
@@ -59,8 +47,6 @@ check_out() {
     mkdir -p "$tree" "$programs"
     git archive "$1" | tar -x --touch -C "$tree"
     sed -i '/^\[profile\./,$d' "$tree/Cargo.toml"
-    # The first release has no workspace, so cargo would look for one in the parent directories.
-    grep -q '^\[workspace\]' "$tree/Cargo.toml" || echo '[workspace]' >>"$tree/Cargo.toml"
     sed -n '/^quorate-/d; /^\[profile\./,$p' Cargo.toml >>"$tree/Cargo.toml"
 }
 
@@ -79,18 +65,11 @@ build() {
     done
 }
 
-provide_old() {
-    export QUORATE_OLD_SERVER=$programs/quorate-$1 QUORATE_OLD_CTL=$programs/quoratectl-$1
-    local missing=()
-    [ -x "$QUORATE_OLD_SERVER" ] || missing+=(quorate)
-    # Only the tests of later releases use their quoratectl.
-    case $1 in
-        7d85cd2 | bd8c99c | 17a4ed03) ;;
-        *) [ -x "$QUORATE_OLD_CTL" ] || missing+=(quoratectl) ;;
-    esac
-    [ ${#missing[@]} -gt 0 ] || return 0
-    check_out "$1"
-    build "$1" "${missing[@]}"
+provide_last() {
+    export QUORATE_OLD_SERVER=$programs/quorate-$last QUORATE_OLD_CTL=$programs/quoratectl-$last
+    [ ! -x "$QUORATE_OLD_SERVER" ] || [ ! -x "$QUORATE_OLD_CTL" ] || return 0
+    check_out "$last"
+    build "$last" quorate quoratectl
 }
 
 provide_next() {
@@ -110,7 +89,7 @@ provide_next() {
 }
 
 if [ "${1:-}" = --server ]; then
-    provide_old "$last" >&2
+    provide_last >&2
     echo "$QUORATE_OLD_SERVER"
     exit
 fi
@@ -120,12 +99,12 @@ no_tests=4
 runs=0
 failed=()
 for release in "${releases[@]}"; do
-    if [ "$release" = next ]; then provide_next; else provide_old "$release"; fi
-    say "testing this tree alongside $release"
+    "provide_$release"
+    say "testing this tree alongside the $release release"
     status=0
     TMPDIR=$scratch tests/run.sh --suite=ci --profile="${QUORATE_PROFILE:-optimized}" --features=failpoints \
         --test-threads=1 --success-output=immediate --ignore-default-filter \
-        --filterset="test(/^compatibility::releases::${modules[$release]}::/)" "$@" || status=$?
+        --filterset="test(/^compatibility::releases::$release::/)" "$@" || status=$?
     if [ "$status" -eq "$no_tests" ] && [ $# -gt 0 ]; then continue; fi
     [ "$status" -eq 0 ] || failed+=("$release")
     runs=$((runs + 1))

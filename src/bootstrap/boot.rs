@@ -17,11 +17,11 @@ use quorate_raft::peers::Peers;
 use quorate_raft::types::MemberNode;
 use quorate_raft::{
     BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
-    Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, bootstrap_plan,
+    Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, Waiting, bootstrap_plan,
     check_others_stopped, find_added, find_cluster, find_members, force_new_cluster,
-    record_force_flag, rejoin_check,
+    newest_membership, record_force_flag, rejoin_check, wait_for_upgraded_majority,
 };
-use quorate_state::level::{ClusterVersion, Level, V0_2};
+use quorate_state::level::{ClusterVersion, FLOOR, Level, V0_2};
 use quorate_tasks::clock;
 
 use super::alone::{self, ListedElsewhere, ListedMembers};
@@ -196,6 +196,9 @@ impl<P: MemberFiles> Boot<P> {
             form_new_cluster(&peers, &*self.connector, &files, urls, self.is_forced_once).await?;
         }
         record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
+        if cluster_version.level < FLOOR && !files.are_unused() {
+            wait_for_upgrade(&peers, &files, &self.membership.waiting).await?;
+        }
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
@@ -433,6 +436,20 @@ impl<P: MemberFiles> Boot<P> {
             self.files.claim(identity, cluster_version).map_err(BootError::Files)?;
         }
         Ok(())
+    }
+}
+
+/// Waits until a majority can raise the feature level of `files` to one at which this member serves.
+async fn wait_for_upgrade<E: std::error::Error + 'static>(
+    peers: &Peers,
+    files: &OpenedFiles,
+    waiting: &Waiting,
+) -> Result<(), BootError<E>> {
+    let members = newest_membership(&files.log, &files.state)?;
+    tokio::select! {
+        biased;
+        () = peers.removed_members().wait_removed() => Err(BootError::Removed),
+        () = wait_for_upgraded_majority(peers, &members, waiting) => Ok(()),
     }
 }
 

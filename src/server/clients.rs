@@ -11,6 +11,7 @@ use quorate_member::Member;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::Problem;
+use quorate_state::level::FLOOR;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -161,7 +162,7 @@ impl<'a> ClientPorts<'a> {
             .members()
             .iter()
             .any(|other| other.is_voter && other.id != self.member.identity().member_id.0);
-        if !(is_alone && needs_others && self.has_served_before().await) {
+        if !(is_alone && needs_others && node.level() >= FLOOR && self.has_served_before().await) {
             return None;
         }
         let is_auth_change =

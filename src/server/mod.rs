@@ -302,6 +302,7 @@ async fn serve_member(
     let reason = tokio::select! {
         reason = ports.serve(published) => reason,
         never = waiting::explain_formation(member.node(), &api), if needs_init => match never {},
+        never = waiting::explain_level(member.node(), &api) => match never {},
         reason = Box::pin(repair.until_removed(&member)) => reason,
         other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
         reason = auth::until_exposed(config, &member) => reason,
@@ -508,12 +509,12 @@ async fn publish(
     is_unlisted: bool,
     ready: oneshot::Sender<()>,
 ) {
+    member.node().wait_for_floor().await;
     if is_unlisted {
         member.cluster.keep_published(&worker).await;
     }
     member.cluster.publish(&worker).await;
     member.cluster.wait_joined().await;
-    quorate_raft::wait_first_level(member.node()).await;
     member.cluster.publish_memory(&worker).await;
     member.maintenance.compare_at_start().await;
     member.node().health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;

@@ -7,6 +7,7 @@ use quorate_base::config::{Config, ThisMachine};
 use quorate_raft::Node;
 use quorate_tasks as tasks;
 
+use super::notify;
 use crate::api::waiting::WaitingApi;
 
 /// The interval at which a machine that is missing from its list resolves the hosts again.
@@ -14,6 +15,9 @@ const LIST_POLL: Duration = Duration::from_secs(2);
 
 /// An ordinary first election takes less than this.
 const FIRST_ELECTION_TIME: Duration = Duration::from_secs(2);
+
+/// In an ordinary start, the feature level rises within this time after an election.
+const LEVEL_POLL: Duration = Duration::from_secs(3);
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
 
@@ -48,6 +52,24 @@ pub(super) async fn explain_formation(node: &Node, api: &WaitingApi) -> Infallib
              `quoratectl member init`",
         );
         elected().await;
+        api.waiting.end();
+    }
+    std::future::pending().await
+}
+
+/// Reports why the feature level does not rise to one at which this member serves.
+pub(super) async fn explain_level(node: &Node, api: &WaitingApi) -> Infallible {
+    let mut reported = None;
+    while tokio::time::timeout(LEVEL_POLL, node.wait_for_floor()).await.is_err() {
+        let obstacle = node.floor_obstacle().await;
+        if let Some(reason) = obstacle.as_ref().filter(|_| obstacle != reported) {
+            tracing::warn!("{reason}");
+            api.waiting.set_reason(reason);
+            notify::status(reason);
+            reported = obstacle;
+        }
+    }
+    if reported.is_some() {
         api.waiting.end();
     }
     std::future::pending().await

@@ -18,9 +18,6 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::fs;
-use std::io::ErrorKind;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +41,7 @@ use quorate::state::{HashJob, Options, Position, State};
 use quorate::storage::sled::{SledBackend, SledOptions};
 use quorate::wal;
 use support::client::{channel, get, kv, maintenance, put, revision};
-use support::fixtures::{folder, pack, unpack};
+use support::fixtures::{AddedMember, folder, lock_addresses, pack, unpack};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 
 use crate::state::run_entry;
@@ -72,7 +69,7 @@ fn all_addresses(names: &[&str]) -> Vec<MemberAddresses> {
 fn launch(addresses: &MemberAddresses, all: &[MemberAddresses], dir: &Path) -> Launch {
     let mut extra: Vec<String> = FLAGS.map(str::to_owned).into();
     if all.len() == 1 {
-        extra.push("--listen-peer-urls=http://127.0.0.1:0".to_owned());
+        extra.push(AddedMember::listen_flag());
     }
     Launch {
         program: program_under_test(),
@@ -92,19 +89,6 @@ async fn start(all: &[MemberAddresses], dir: &Path) -> Vec<Server> {
         member.until_ready().await;
     }
     members
-}
-
-/// Ensures that only one test on this machine uses the addresses of the fixtures. The lock is an abstract socket,
-/// because a lock file left behind by one user would lock out all other users.
-async fn lock() -> UnixListener {
-    let address = SocketAddr::from_abstract_name("quorate-upgrade-lock").unwrap();
-    loop {
-        match UnixListener::bind_addr(&address) {
-            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
-            bound => return bound.unwrap(),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 fn text_of(bytes: &[u8]) -> String {
@@ -366,7 +350,7 @@ async fn bless(name: &str, all: &[MemberAddresses]) {
 
 /// Starts a cluster on a fixture of every format that has been released.
 async fn check(name: &str, names: &[&str]) {
-    let _lock = lock().await;
+    let _lock = lock_addresses().await;
     let all = all_addresses(names);
     let text_file = folder().join(FORMAT).join(format!("{name}.txt"));
     if std::env::var_os("QUORATE_BLESS").is_some() && !text_file.exists() {
@@ -400,6 +384,11 @@ async fn check(name: &str, names: &[&str]) {
             let output = output(member.endpoint()).await;
             let found = format!("{output}\n{on_disk}");
             assert_eq!(comparable(&found), comparable(&expected), "{format:?}");
+        }
+        if let [sole] = &members[..] {
+            let added = AddedMember::start(sole, "", &FLAGS).await;
+            assert_eq!(output(added.server.endpoint()).await, output(sole.endpoint()).await);
+            added.remove();
         }
         // The cluster accepts new writes.
         write_more(members[0].endpoint(), 0, 30).await;

@@ -1,14 +1,22 @@
-//! The files in `tests/fixtures/`, and the format in which they hold whole directories.
+//! The files in `tests/fixtures/`, the format in which they hold whole directories, and members that run on them.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message;
+
+use crate::ctl::ctl;
+use crate::server::{MemberAddresses, Server, program_under_test};
+
+const LISTEN_FLAG: &str = "--listen-peer-urls=";
 
 /// A packed directory.
 #[derive(Clone, PartialEq, Message)]
@@ -67,5 +75,62 @@ pub fn unpack(archive: &Path, dir: &Path) {
         } else {
             fs::write(path, file.content).unwrap();
         }
+    }
+}
+
+/// Ensures that only one test on this machine uses the peer URLs in the fixtures of clusters. The lock is an abstract socket,
+/// because a lock file left behind by one user would lock out all other users.
+pub async fn lock_addresses() -> UnixListener {
+    let address = SocketAddr::from_abstract_name("quorate-upgrade-lock").unwrap();
+    loop {
+        match UnixListener::bind_addr(&address) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            bound => return bound.unwrap(),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// A member that has joined the sole member of a fixture. It gets the old log or the old state from that member.
+pub struct AddedMember {
+    /// Its process.
+    pub server: Server,
+    /// The endpoint of the fixture's member, and the arguments that remove this one there.
+    removal: (String, String),
+}
+
+impl AddedMember {
+    /// The flag with which the fixture's member listens on a free port, instead of its stored peer URL.
+    pub fn listen_flag() -> String {
+        format!("{LISTEN_FLAG}{}", MemberAddresses::free("").peer_url)
+    }
+
+    /// Adds a member with `flags` to `sole`, which has the [`AddedMember::listen_flag`], and waits until it serves.
+    /// `login` is the flag of `quoratectl` for root, or empty.
+    pub async fn start(sole: &Server, login: &str, flags: &[&str]) -> AddedMember {
+        let run = |line: String| ctl(sole.endpoint(), format!("{login} {line}").trim_start());
+        let id_of = |name: &str| {
+            let list = run("member list".to_owned());
+            let line = list.lines().find(|line| line.contains(&format!(", {name}, "))).unwrap();
+            line.split(',').next().unwrap().to_owned()
+        };
+        let launched = sole.launched();
+        let peer_url = launched.extra.iter().find_map(|flag| flag.strip_prefix(LISTEN_FLAG));
+        let peer_url = peer_url.unwrap().to_owned();
+        run(format!("member update {} --peer-urls={peer_url}", id_of(&launched.addresses.name)));
+        let added = MemberAddresses::free("added");
+        run(format!("member add added --peer-urls={}", added.peer_url));
+        let all = [MemberAddresses { peer_url, ..launched.addresses.clone() }, added.clone()];
+        let flags = [flags, &["--initial-cluster-state=existing"]].concat();
+        let mut server = Server::spawn(&program_under_test(), &added, &all, &flags);
+        server.until_ready().await;
+        let remove = format!("{login} member remove {}", id_of("added"));
+        AddedMember { server, removal: (sole.endpoint().to_owned(), remove) }
+    }
+
+    /// Removes it, so that the fixture's member is alone again.
+    pub fn remove(self) {
+        let (endpoint, line) = &self.removal;
+        ctl(endpoint, line.trim_start());
     }
 }

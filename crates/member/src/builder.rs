@@ -149,7 +149,8 @@ impl MemberBuilder {
             compactor: Arc::clone(&self.compactor),
             on_fatal: Arc::clone(&self.on_fatal),
         });
-        spawn_periodic_tasks(&member, Client::internal(&self.workers[0]));
+        let client = Client::internal(&self.workers[0]);
+        tasks::spawn("start-periodic-tasks", start_periodic_tasks(Arc::clone(&member), client));
         let thread =
             |(worker, messages)| WorkerThread { worker, messages, history: Arc::clone(&history) };
         (member, self.workers.into_iter().zip(self.messages).map(thread).collect())
@@ -239,9 +240,11 @@ impl MemberBuilder {
     }
 }
 
-fn spawn_periodic_tasks(member: &Arc<Member>, client: Client) {
+/// Spawns the background work, once the cluster is at a feature level at which it serves.
+async fn start_periodic_tasks(member: Arc<Member>, client: Client) {
+    member.node.wait_for_floor().await;
     let maintain = {
-        let member = Arc::clone(member);
+        let member = Arc::clone(&member);
         let client = client.clone();
         move || member.front_ends.all.iter().for_each(|it| it.maintain(&member, &client))
     };

@@ -81,6 +81,7 @@ pub use health::HealthMonitor;
 pub use membership::Membership;
 pub use membership::empty_disk::{InitialData, bootstrap_plan};
 pub use membership::fault_tolerance::{FaultTolerance, MemberHealth};
+pub use membership::floor::wait_for_upgraded_majority;
 pub use membership::force_new_cluster::{
     ForceNewClusterError, check_others_stopped, force_new_cluster, record_force_flag,
 };
@@ -93,7 +94,6 @@ pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;
 pub use membership::waiting::{FormingPermit, Waiting};
 pub use node::clocks::Clocks;
-pub use node::feature_level::wait_first_level;
 pub use node::start::NodeParts;
 pub use node::{AppendedEntry, Node};
 pub use options::{NodeOptions, StartError};

@@ -5,8 +5,7 @@
 //! level 0             <Proposal>
 //! level 1 and above   0x00 <level: varint> <Proposal>
 //! ```
-//! No protobuf message starts with a zero byte. So the first release, which does not know feature levels, cannot
-//! misinterpret a prefixed entry: it fails to decode the entry, and the member stops.
+//! No protobuf message starts with a zero byte, so the two forms cannot be confused.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -157,15 +156,6 @@ mod tests {
             assert_eq!(decode(level, 1, payload, |_| level).unwrap(), proposal);
             assert_eq!(EncodedGroups::new(level, &mut proposal).finish(Level(2), &proposal), None);
         }
-    }
-
-    /// Regression: 7d85cd2, the first release, skipped unknown commands with the error "key not found" instead of
-    /// stopping.
-    #[test]
-    fn first_release_refuses_higher_levels() {
-        assert!(Proposal::decode(encode(Level(1), &raise_to(1))).is_err());
-        assert!(Proposal::decode(encode(Level(1), &Proposal::default())).is_err());
-        assert!(Proposal::decode(encode(Level(0), &raise_to(1))).is_ok());
     }
 
     #[test]

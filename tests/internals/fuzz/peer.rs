@@ -11,7 +11,7 @@ use prost::Message;
 use quorate::data_dir::DataDir;
 use quorate::identity::Identity;
 use quorate::identity::{ClusterId, MemberId};
-use quorate::level::ClusterVersion;
+use quorate::level::{self, ClusterVersion};
 use quorate::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, Group, LeaseRenew, Proposal};
@@ -84,6 +84,7 @@ impl Cluster {
             ("quorate-cluster-id", text(self.cluster_id)),
             ("quorate-from", text(self.ids[1])),
             ("quorate-to", text(self.ids[0])),
+            ("quorate-knows-level", level::LATEST.to_string().into()),
         ]
         .map(|(name, value)| (name.to_owned(), value))
         .into()

@@ -5,6 +5,7 @@ mod platforms;
 mod releases;
 mod rust_interface;
 mod upgrade_apis;
+mod upgrade_cluster;
 mod upgrade_copy;
 pub(crate) mod upgrade_redis;
 mod upgrade_reports;

@@ -2,12 +2,12 @@
 //! also back to the older release. No acknowledged write is lost or applied twice, and a new leader is elected soon.
 //! Features of the newer release stay disabled until all members run it.
 //!
-//! `tests/releases.sh` builds every earlier release. It also builds a mock "next release" by applying
-//! `tests/next-level.patch` to the current code. It runs these tests against each of these builds.
+//! `tests/releases.sh` builds the last release. It also builds a mock "next release" by applying
+//! `tests/next-level.patch` to the current code. It runs these tests against both.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `QUORATE_OLD_SERVER` | the binary of an earlier release |
+//! | `QUORATE_OLD_SERVER` | the binary of the last release |
 //! | `QUORATE_OLD_CTL` | the `quoratectl` of that release, for the test of uploaders |
 //! | `QUORATE_NEXT_SERVER` | the binary of the next release |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
@@ -26,7 +26,6 @@ use quorate_tasks::clock;
 use rustix::process::Signal;
 use support::client::{assert_same_data, channel, kv, maintenance, put, save};
 use support::cluster::Cluster;
-use support::ctl::ctl;
 use support::files::prints;
 use support::limits;
 use support::load::{Clients, Load};
@@ -70,7 +69,7 @@ fn releases(name: &'static str, variable: &str) -> (Release, Release) {
 }
 
 /// Stops a member with SIGTERM.
-async fn stop(member: &mut Server) {
+pub(super) async fn stop(member: &mut Server) {
     member.signal(Signal::TERM);
     let status = member.until_exit(TIMEOUT).await;
     assert!(ended_well(status), "a stopped member ended with {status}:\n{}", member.recent_log());
@@ -113,12 +112,12 @@ fn identity(member: &Server, key: &str) -> Option<String> {
 }
 
 /// The feature level that the files of `member` require.
-fn level_of(member: &Server) -> Level {
+pub(super) fn level_of(member: &Server) -> Level {
     Level(identity(member, "level ").map_or(0, |level| level.parse().expect("a level is a number")))
 }
 
 /// Waits until the files of all members have reached `level`.
-async fn until_level(cluster: &Cluster, level: Level) {
+pub(super) async fn until_level(cluster: &Cluster, level: Level) {
     let deadline = clock::now() + TIMEOUT;
     for member in &cluster.members {
         while level_of(member) < level {
@@ -158,7 +157,7 @@ async fn check(cluster: &Cluster, load: &Load) {
 }
 
 /// Changes the data of all APIs through each member. Returns the data, which must be the same on all members.
-async fn change_and_compare(cluster: &Cluster) -> String {
+pub(super) async fn change_and_compare(cluster: &Cluster) -> String {
     for member in &cluster.members {
         ApiClients::new(member).await.change().await;
     }
@@ -230,8 +229,8 @@ async fn assert_counts(cluster: &Cluster, counted: u64) {
     }
 }
 
-/// The tests that run with every release.
-mod since_0_1 {
+/// The tests with the last release.
+mod last {
     use super::*;
 
     /// Two members are upgraded, downgraded and upgraded again before the third member is upgraded. Until then, the cluster
@@ -242,7 +241,6 @@ mod since_0_1 {
         let (old, new) = releases("old", "QUORATE_OLD_SERVER");
         let seed = seed();
         let mut cluster = Cluster::start(&old.program, 3);
-        let old_level = level_of(&cluster.members[0]);
         let load = Load::new(cluster.endpoints(), Clients { putters: 6, counters: 3 }, seed);
         let begin = clock::now();
         let upgrade = async {
@@ -266,9 +264,7 @@ mod since_0_1 {
         check(&cluster, &load).await;
         let data_dir = &cluster.members[0].launched().data_dir;
         assert!(data_dir.join("member/snap/db").exists());
-        // Release 0.1.0 already refuses that file, before it reads `IDENTITY`.
-        let words: &[&str] = if old_level == Level(0) { &[] } else { &["IDENTITY"] };
-        assert_refuses_newer_data(&mut cluster.members[0], &old, words).await;
+        assert_refuses_newer_data(&mut cluster.members[0], &old, &["IDENTITY"]).await;
         check(&cluster, &load).await;
         assert!(!is_strict() || gap <= UNAVAILABLE_MAX, "{gap:?} without any write");
     }
@@ -315,11 +311,6 @@ mod since_0_1 {
         }
         assert_same_data(&cluster.endpoints()).await;
     }
-}
-
-/// The tests that need release 0.3.0 or later.
-mod since_0_3 {
-    use super::*;
 
     /// Every member serves the same data in all four APIs, whichever releases write and read the data. The test covers an
     /// upgrade, a downgrade, a snapshot from each release to the other, and the rise of the feature level.
@@ -329,7 +320,6 @@ mod since_0_3 {
         let (old, new) = releases("old", "QUORATE_OLD_SERVER");
         let mut cluster =
             Cluster::start_with(&old.program, 3, &[&API_FLAGS[..], &SHORT_LOG].concat());
-        until_level(&cluster, level::V0_3).await;
         ApiClients::new(&cluster.members[0]).await.fill().await;
         let mut data = change_and_compare(&cluster).await;
         let steps = [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)];
@@ -387,11 +377,6 @@ mod since_0_3 {
         leader.until_line("holds back the feature level: it is unreachable", TIMEOUT).await;
         assert!(level_of(leader) < level::LATEST);
     }
-}
-
-/// The tests that need release 0.4.0 or later.
-mod since_0_4 {
-    use super::*;
 
     /// Members of both releases form one cluster from a restore by the older `quoratectl`.
     #[tokio::test]
@@ -415,7 +400,7 @@ mod since_0_4 {
         }
     }
 
-    /// The forgotten member reports that one of the others was removed, and does not say in which incarnation.
+    /// The forgotten member reports that one of the others was removed.
     #[tokio::test]
     #[ignore = "it needs another release: tests/releases.sh runs it"]
     async fn forgotten_member_of_the_old_release_disturbs_no_restore() {
@@ -426,8 +411,6 @@ mod since_0_4 {
         machines.program = new.program;
         let mut cluster = Cluster { members: [0, 1].map(|at| machines.start(at)).into() };
         assert_serve(&mut cluster.members, &["saved"]).await;
-        // From 0.6.0 on, the forgotten member reports its level, and so holds back later ones.
-        until_level(&cluster, level::V0_6).await;
         stop(&mut cluster.members[0]).await;
         cluster.members[0].restart();
         assert_serve(&mut cluster.members, &["saved"]).await;
@@ -456,7 +439,6 @@ mod since_0_4 {
         let (old, new) = releases("old", "QUORATE_OLD_SERVER");
         let (old_ctl, _) = releases("old", "QUORATE_OLD_CTL");
         let mut cluster = Cluster::start_with(&old.program, 3, &API_FLAGS);
-        until_level(&cluster, level::V0_4).await;
         ApiClients::new(&cluster.members[0]).await.fill().await;
         let [mut early, mut late, current] = ["backup"; 3].map(Operator::new);
         early.program.clone_from(&old_ctl.program);
@@ -487,90 +469,12 @@ mod since_0_4 {
             assert_eq!(ApiClients::new(&member).await.describe().await, data);
         }
     }
-}
-
-mod since_0_5 {
-    use super::*;
 
     #[tokio::test]
     #[ignore = "it needs another release: tests/releases.sh runs it"]
     async fn forgotten_leader_of_the_old_release_stops_no_member() {
         let (old, _) = releases("old", "QUORATE_OLD_SERVER");
         alone::assert_forgotten_leader_stops_no_member(Machines::new(&old.program).await).await;
-    }
-}
-
-mod since_0_6 {
-    use super::*;
-    use crate::etcd::watch_retention::{compact, resume};
-    use crate::operations::copy::Trial;
-
-    /// Below level 6, members of both releases cancel a compacted watch. Afterwards, it resumes on all of them, unless
-    /// it starts in history that was compacted earlier.
-    #[tokio::test]
-    #[ignore = "it needs another release: tests/releases.sh runs it"]
-    async fn watches_outlive_compaction_once_all_members_are_upgraded() {
-        let (old, new) = releases("old", "QUORATE_OLD_SERVER");
-        let mut cluster = Cluster::start(&old.program, 3);
-        until_level(&cluster, level::V0_6).await;
-        let all = cluster.endpoints().join(",");
-        ctl(&all, "retention set /app/ --keep=30d");
-        ctl(&all, "put /app/color blue");
-        let mut changed = 0;
-        for at in 0..3 {
-            changed = compact(&all) + 1;
-            ctl(&all, "put /app/color red");
-            for endpoint in cluster.endpoints() {
-                assert_eq!(resume(&endpoint, "/app/", 2).await, None);
-            }
-            stop(&mut cluster.members[at]).await;
-            start_as(&mut cluster.members[at], &new).await;
-        }
-        until_level(&cluster, level::V0_7).await;
-        compact(&all);
-        for endpoint in cluster.endpoints() {
-            assert_eq!(resume(&endpoint, "/app/", 2).await, None);
-            assert_eq!(resume(&endpoint, "/app/", changed).await, Some(vec![changed]));
-        }
-    }
-
-    /// Release 0.6.0 expires leases despite the fence.
-    #[tokio::test]
-    #[ignore = "it needs another release: tests/releases.sh runs it"]
-    async fn earlier_release_is_followed_but_switched_from_only_after_an_upgrade() {
-        let (old, new) = releases("old", "QUORATE_OLD_SERVER");
-        let mut trial = Trial::of(Cluster::start(&old.program, 1), &[]);
-        ctl(&trial.from(), "put k v");
-        assert!(trial.migrate("compare").unwrap().contains("Both sides are equal"));
-        let error = trial.migrate("switch --yes").unwrap_err();
-        assert!(error.contains("Upgrade all its members"), "{error}");
-        ctl(&trial.from(), "put k unfenced");
-
-        stop(&mut trial.source.members[0]).await;
-        start_as(&mut trial.source.members[0], &new).await;
-        until_level(&trial.source, level::V0_7).await;
-        let stop = format!("--stop-command=kill${{IFS}}{}", trial.source.members[0].process_id());
-        trial.migrate(&format!("switch --yes {stop}")).unwrap();
-        assert_eq!(ctl(&trial.to(), "get k"), "k\nunfenced\n");
-    }
-}
-
-/// The tests with release 0.7.0.
-mod since_0_7 {
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "it needs another release: tests/releases.sh runs it"]
-    async fn purge_warns_that_names_stay_below_level_7() {
-        let (old, _) = releases("old", "QUORATE_OLD_SERVER");
-        let cluster = Cluster::start(&old.program, 1);
-        until_level(&cluster, level::V0_7).await;
-        let at = cluster.members[0].endpoint();
-        for line in ["retention set /app/ --keep=1d", "put /app/token x", "del /app/token"] {
-            ctl(at, line);
-        }
-        let printed = support::ctl::try_ctl(at, "retention purge /app/token").unwrap();
-        assert!(printed.contains("the names of deleted keys stay"), "{printed}");
     }
 }
 

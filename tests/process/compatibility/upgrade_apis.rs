@@ -1,6 +1,6 @@
 //! Data directories and backups of releases since 0.3.0, with data of all four APIs. This release must serve all the
 //! data, both before and after raising the feature level. It must also accept changes to the data, and still have
-//! everything after a restart.
+//! everything after a restart, as must a member that is added afterwards.
 //!
 //! | from release | the fixtures also have |
 //! |---|---|
@@ -10,6 +10,7 @@
 //! To write the fixtures of another release, run the following command, where `DIR` contains both of its programs:
 //! `QUORATE_TEST_SERVER=DIR/quorate cargo test --test process write_the_fixtures_of_a_release -- --ignored`.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -31,7 +32,7 @@ use support::dynamodb::{DynamoDb, table};
 use support::faults::machine::compile;
 use support::faults::page::Page;
 use support::files::files_below;
-use support::fixtures::{folder, pack, unpack};
+use support::fixtures::{AddedMember, folder, pack, unpack};
 use support::program::{output, quoratectl};
 use support::redis::Redis;
 use support::server::{Launch, MemberAddresses, Server, program_under_test, with_memory};
@@ -59,6 +60,27 @@ const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 /// The wall-clock time at which the fixtures are written, 2100-01-01. It is in the future because DynamoDB streams drop
 /// records that are older than a day.
 const WRITTEN_AT_UNIX_MS: i64 = 4_102_444_800_000;
+
+/// Runs the members that write fixtures at [`WRITTEN_AT_UNIX_MS`].
+pub(super) struct FutureClock {
+    page: Page,
+    library: PathBuf,
+}
+
+impl FutureClock {
+    pub(super) fn new(scratch: &Path) -> FutureClock {
+        let source = include_str!("../../support/faults/interpose.c");
+        let library = compile(scratch, "interpose.so", source, &["-shared", "-fPIC"]);
+        let page = Page::new(scratch);
+        page.shift_clock(WRITTEN_AT_UNIX_MS - clock::unix_ms().cast_signed());
+        FutureClock { page, library }
+    }
+
+    /// The value of [`Launch::within`].
+    pub(super) fn within(&self) -> Vec<OsString> {
+        self.page.within(&self.library)
+    }
+}
 
 /// The memory of the member that writes the fixtures.
 const WRITER_MEMORY_MIB: u64 = 192;
@@ -336,13 +358,10 @@ async fn manual_write_the_fixtures_of_a_release() {
     let release = str::from_utf8(&version).unwrap().split_whitespace().nth(2).unwrap();
     fs::create_dir(fixture(release, "")).expect("the fixtures do not exist");
     let scratch = tempfile::tempdir().unwrap();
-    let source = include_str!("../../support/faults/interpose.c");
-    let library = compile(scratch.path(), "interpose.so", source, &["-shared", "-fPIC"]);
-    let page = Page::new(scratch.path());
-    page.shift_clock(WRITTEN_AT_UNIX_MS - clock::unix_ms().cast_signed());
+    let future = FutureClock::new(scratch.path());
     let dir = scratch.path().join("data");
     back_up_another_cluster(&operator).await;
-    let within = [page.within(&library), with_memory(WRITER_MEMORY_MIB)].concat();
+    let within = [future.within(), with_memory(WRITER_MEMORY_MIB)].concat();
     let mut launch = Launch { within, ..launch_with_apis(&dir) };
     launch
         .extra
@@ -430,6 +449,12 @@ async fn check(release: &str, dir: &Path) -> Server {
     member.restart();
     member.until_ready().await;
     assert_eq!(Clients::logged_in(&member, release, &secrets).await.describe().await, changed);
+    let added = AddedMember::start(&member, ROOT, &API_FLAGS).await;
+    assert_eq!(
+        Clients::logged_in(&added.server, release, &secrets).await.describe().await,
+        changed
+    );
+    added.remove();
     member
 }
 

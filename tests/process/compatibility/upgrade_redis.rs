@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_state::level;
 use quorate_tasks::clock;
 use support::ctl::ctl;
-use support::fixtures::{folder, pack, unpack};
+use support::fixtures::{AddedMember, folder, pack, unpack};
 use support::redis::Redis;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 
@@ -46,7 +46,7 @@ pub(crate) fn launch(dir: &Path) -> Launch {
     let peer_url = "http://127.90.9.1:47113".to_owned();
     let addresses = MemberAddresses { peer_url, ..MemberAddresses::free("alone") };
     let mut extra: Vec<String> = FLAGS.map(str::to_owned).into();
-    extra.push("--listen-peer-urls=http://127.0.0.1:0".to_owned());
+    extra.push(AddedMember::listen_flag());
     Launch {
         program: program_under_test(),
         addresses: addresses.clone(),
@@ -153,4 +153,6 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
     assert_eq!(answers(&mut client).await, changed);
     assert_eq!(client.call("scard large").await, ":301");
     assert_eq!(client.call("hpersist hash fields 2 a b").await, ":1 :-1");
+    let added = AddedMember::start(&member, "--user=root:secret", &FLAGS).await;
+    assert_eq!(answers(&mut login(&added.server).await).await, changed);
 }

@@ -308,7 +308,7 @@ fn warn_if_unknown(replica: &Replica, index: u64, past: Past, replies: &[(u64, E
         |reply: &EntryFateReply| matches!(reply.fate(), EntryFate::Unknown | EntryFate::Applied);
     let is_certain = replies.iter().all(|(_, reply)| reply.is_never_applied || has_agreed(reply));
     let reason = if past != Past::NeverApplied || !is_certain {
-        "a member's record is incomplete, as after a reboot or a power loss, or with copied files or those of 0.4.0"
+        "a member's record is incomplete, as after a reboot or a power loss, or with copied files"
     } else if changed_at.is_some_and(|changed_at| changed_at > index) {
         "the members have changed since, and former members cannot be asked"
     } else {

@@ -19,7 +19,6 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use quorate_proto::quorate::peer::peer_client::PeerClient;
-use quorate_state::level::V0_5;
 
 use super::Elections;
 use crate::peers::{Traffic, wire};
@@ -113,8 +112,7 @@ impl Elections {
     /// Whether this member may campaign to succeed the leader with `vote`.
     fn may_succeed(&self, vote: Vote) -> bool {
         let leadership = self.view.leadership();
-        self.engine.peers.level() >= V0_5
-            && !(leadership.is_learner || leadership.is_joining)
+        !(leadership.is_learner || leadership.is_joining)
             && self.engine.raft.runtime_config().is_elect_enabled()
             && self.campaigns.may_begin()
             && self.is_disconnected(vote)

@@ -147,7 +147,7 @@ impl Voters {
             }
             let report =
                 if id == engine.member_id { exchange.own().report } else { exchange.report_of(id) };
-            // An earlier release reports no reach. Assume that a majority is as far from it as this leader is.
+            // Until it reports its reach, assume that a majority is as far from it as this leader is.
             let distance = Some(engine.peers.distances().to(id));
             let reach =
                 report.reach.unwrap_or(Reach { to_majority: distance, without_leader: distance });

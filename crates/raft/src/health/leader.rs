@@ -330,7 +330,7 @@ fn faster_majority(voters: &Voters, leader: u64, backlog_bytes: usize) -> Vec<u6
     if backlog_bytes < limit / 2 {
         return Vec::new();
     }
-    // Releases before 0.5.0 report neither their flushes nor their backlog.
+    // A member that has not reported yet has no flush time.
     let keeps_up = |report: &Report| {
         report.problem.is_none() && !report.flush.is_zero() && report.backlog_bytes < limit / 8
     };

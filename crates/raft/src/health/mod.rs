@@ -191,7 +191,7 @@ impl HealthMonitor {
     }
 
     /// Waits until the other members have applied all entries that this member has applied, but at most for `timeout`.
-    /// It does not wait for members that are unreachable, have stalled, or run a release before 0.4.0.
+    /// It does not wait for members that are unreachable or have stalled.
     pub async fn wait_followers_applied(&self, timeout: Duration) {
         let index = self.engine.applied_index();
         let peers = &self.engine.peers;

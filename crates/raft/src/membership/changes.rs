@@ -23,7 +23,7 @@ use quorate_base::identity::MemberId;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeReply, ChangeRequest};
-use quorate_state::level::{V0_2, V0_3, V0_4, V0_8};
+use quorate_state::level::FLOOR;
 use quorate_tasks::clock;
 
 use super::Membership;
@@ -73,9 +73,6 @@ impl Membership {
     /// See [`MembershipView::unverified`].
     fn unverified_members(&self, membership: &StoredMembership) -> BTreeSet<u64> {
         let Engine { peers, replica, .. } = &*self.engine;
-        if peers.level() < V0_8 {
-            return BTreeSet::new();
-        }
         let changed_at = membership.log_id().map_or(0, |log_id| log_id.index);
         let is_taken_out = |id: u64| peers.health().report_of(id).is_taken_out();
         // A new member has copied the leader's data, so its vote would decide every dispute for the leader.
@@ -184,10 +181,7 @@ impl Membership {
         if !self.view.is_leader() {
             return Err(ChangeRefusal::NotLeader);
         }
-        let level = self.engine.peers.level();
-        let adds_replica = matches!(change, Change::Add(AddMember { is_replica: true, .. }));
-        let level_min = if adds_replica { V0_4 } else { V0_2 };
-        if level < level_min {
+        if self.engine.peers.level() < FLOOR {
             return if is_early { Ok(None) } else { Err(ChangeRefusal::NotCapable) };
         }
         let seen = self.engine.membership();
@@ -206,12 +200,7 @@ impl Membership {
             checked => checked?,
         }
         let new_id = |urls: &[String]| self.new_id(urls, &view);
-        let plan = view.plan(change, self.engine.options.learners_max, new_id);
-        let Plan { step, added } = plan.map_err(|refusal| match refusal {
-            // Substitute a refusal that older releases know, because they would mistake an unknown refusal for success.
-            ChangeRefusal::BeingReplaced if level < V0_3 => ChangeRefusal::UrlInUse,
-            refusal => refusal,
-        })?;
+        let Plan { step, added } = view.plan(change, self.engine.options.learners_max, new_id)?;
         debug_assert!(
             added.is_none_or(|id| !view.nodes.contains_key(&id)),
             "member ids are never reused"

@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::Standing;
-use quorate_state::level::{Level, V0_6};
+use quorate_state::level::Level;
 use quorate_tasks::clock;
 use tonic::{Code, Status};
 
@@ -142,19 +142,22 @@ pub async fn bootstrap_plan(
                 let published = base.map(|base| if imports(base) { base.selected() } else { base });
                 // If another member has called meanwhile, the next round takes its request into account.
                 if bootstrap_status.decide(published, &callers) {
-                    let plan = round.plan(base, peers.version().supported());
-                    peers.version().require_proof(base.is_some() && plan.level >= V0_6);
-                    return Some(plan);
+                    peers.version().require_proof(base.is_some());
+                    return Some(round.plan(base, peers.version().supported()));
                 }
             }
             Finding::Known => return None,
             Finding::Undecided => {}
         }
         if survey.is_log_due(now, DOWN_ELECTION_TIMEOUTS * election_timeout) {
-            waiting.set_reason(&match round.has_other_data && round.count(Standing::Unsure) == 0 {
-                true => survey.log_other_data(peers),
-                false => round.log_reason(max_wait.saturating_sub(waited), errors),
-            });
+            let reason = if let Some(outdated) = peers.outdated_members() {
+                log_outdated(&outdated)
+            } else if round.has_other_data && round.count(Standing::Unsure) == 0 {
+                survey.log_other_data(peers)
+            } else {
+                round.log_reason(max_wait.saturating_sub(waited), errors)
+            };
+            waiting.set_reason(&reason);
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
@@ -429,13 +432,22 @@ impl Round<'_> {
     }
 }
 
+/// Logs and returns that this member waits for the `outdated` members.
+fn log_outdated(outdated: &str) -> String {
+    let reason = format!(
+        "this member is new, and cannot start beside {outdated}: upgrade the other members first"
+    );
+    tracing::warn!("{reason}");
+    reason
+}
+
 /// What the `answer` of `member` shows about its data.
 async fn log_of(peers: &Peers, member: u64, answer: &Result<Answer, Status>) -> LogProbe {
     match answer {
         Ok((Standing::Blank, _)) => LogProbe::Blank,
         Ok(_) => LogProbe::NotBlank,
         Err(status) if is_refusal_by_incarnation(status) => LogProbe::NotBlank,
-        // The member has other ids. It may be a replacement, run an earlier release, or only have a wrong list.
+        // The member has other ids. It may be a replacement, or only have a wrong list.
         Err(status) if status.code() == Code::FailedPrecondition => {
             probe_log(peers.connector(), &peers.urls(member).unwrap_or_default()).await
         }
@@ -679,11 +691,9 @@ mod tests {
         let finding = |other| {
             round(&[replies_with(Blank, other), replies(Blank)], Some(own), true, true).finding()
         };
-        // The second owner runs an earlier release, whose id is the digest.
-        for owner in [BaseSnapshot { id: 9, ..own }, BaseSnapshot { id: 77, ..OLD }] {
-            assert_eq!(finding(owner), Finding::Undecided);
-            assert_eq!(finding(owner.selected()), Finding::New(Some(owner.selected())));
-        }
+        let owner = BaseSnapshot { id: 9, ..own };
+        assert_eq!(finding(owner), Finding::Undecided);
+        assert_eq!(finding(owner.selected()), Finding::New(Some(owner.selected())));
     }
 
     /// Regression: empty members formed a cluster while the third was stopped to repeat its restore.

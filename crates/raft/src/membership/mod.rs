@@ -4,6 +4,7 @@
 //! - `restore`: what a restore does about the remains of an earlier cluster or an earlier restore
 //! - `join`: finds the running cluster that a new member belongs to
 //! - `listed`: the peer URLs at which it looks for that cluster
+//! - `floor`: a member with data of an old feature level waits until a majority can raise it
 //! - `waiting`: why it waits meanwhile, and what its operator has told it
 //! - `self_repair`: a member that has lost its data replaces its old member id
 //! - `changes`: adds, promotes, replaces, updates and removes members
@@ -18,6 +19,7 @@ mod append_rate;
 mod changes;
 pub(super) mod empty_disk;
 pub(super) mod fault_tolerance;
+pub(super) mod floor;
 pub(super) mod force_new_cluster;
 pub(super) mod join;
 pub(super) mod listed;

@@ -18,7 +18,7 @@ use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
 use quorate_proto::quorate::peer::change_request::Change;
 use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeRequest, Standing};
-use quorate_state::level::{Level, V0_8};
+use quorate_state::level::Level;
 use quorate_tasks::clock;
 
 use super::join::{FoundCluster, LogProbe, NoMembership, has_leader, probe_log, request_newest};
@@ -277,15 +277,7 @@ impl SelfRepair {
                 Err(Obstacle::NoMajority)
             };
         }
-        // A second machine with a copy of the settings must not evict the listed member. The leader checks that, unless
-        // it runs an earlier release. Asking from here is less reliable, because the name may lead to this machine.
-        let mut with_log = answers.iter().flatten().filter(|(it, _)| *it != Standing::Blank);
-        let leader_checks = with_log.any(|(_, plan)| plan.level >= V0_8);
-        for url in replacement.peer_urls.iter().filter(|_| !leader_checks) {
-            if has_leader(&*self.connector, url, identity.cluster_id.0).await {
-                return Err(Obstacle::UrlServed(url.clone()));
-            }
-        }
+        // The leader refuses if the listed member responds, so a machine with a copy of its settings cannot evict it.
         let former = identity.member_id;
         let urls = replacement.peer_urls.join(",");
         let added =

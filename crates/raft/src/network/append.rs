@@ -14,12 +14,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::{AppendRequest, AppendResponse};
-use quorate_state::level;
 use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
-use crate::peers::{PeerChannel, Peers, Traffic, wire};
+use crate::peers::{PeerChannel, Traffic, wire};
 use crate::types::TypeConfig;
 
 /// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
@@ -110,8 +109,7 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let in_flight = Arc::new(Mutex::new(InFlightAppends::default()));
             let window = Arc::new(SendWindow::new());
             let closer = WindowCloser(Arc::clone(&window));
-            let peers = Arc::clone(&self.peers);
-            let requests = encode_appends(input, peers, Arc::clone(&in_flight), window);
+            let requests = encode_appends(input, Arc::clone(&in_flight), window);
             let announcer = Arc::clone(&self.announcer);
             let target = self.target;
             let is_heartbeat = self.appends == Traffic::Control;
@@ -126,7 +124,7 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
                 tokio::time::timeout(self.peers.timeouts().silence(), client.append(call)).await;
             let responses = match opened {
                 Ok(Ok(response)) => {
-                    self.peers.version().record_response(self.target, response.metadata());
+                    self.peers.version().record(self.target, response.metadata());
                     self.peers.health().read_report(self.target, response.metadata());
                     response.into_inner()
                 }
@@ -206,25 +204,23 @@ impl Drop for WindowCloser {
 /// openraft then opens a new stream.
 fn encode_appends<S>(
     input: S,
-    peers: Arc<Peers>,
     in_flight: Arc<Mutex<InFlightAppends>>,
     window: Arc<SendWindow>,
 ) -> impl Stream<Item = AppendRequest> + Send + 'static
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    stream::unfold(Some((input, peers, in_flight, window)), |state| async move {
-        let (mut input, peers, in_flight, window) = state?;
+    stream::unfold(Some((input, in_flight, window)), |state| async move {
+        let (mut input, in_flight, window) = state?;
         // Forget the permits here; the acknowledgement returns them.
         window.messages.acquire().await.ok()?.forget();
-        let has_checksums = peers.level() >= level::V0_2;
-        let request = wire::append_request_to_pb(input.next().await?, has_checksums);
+        let request = wire::append_request_to_pb(input.next().await?);
         // Computes the length without encoding.
         let bytes = request.encoded_len();
         window.acquire(bytes).await?;
         in_flight.lock().sent(bytes, request.entries.is_empty(), clock::now());
         let continues = bytes <= limits::PEER_STREAM_MESSAGE_BYTES_MAX;
-        Some((request, continues.then_some((input, peers, in_flight, window))))
+        Some((request, continues.then_some((input, in_flight, window))))
     })
 }
 
@@ -360,10 +356,8 @@ fn append_result(
 mod tests {
     use futures_util::FutureExt;
     use openraft::vote::leader_id_adv::LeaderId;
-    use quorate_base::identity::{ClusterId, Identity, MemberId};
 
     use super::*;
-    use crate::peers::TcpConnector;
     use crate::types::Vote;
 
     const SLACK: Duration = Duration::from_secs(3);
@@ -448,9 +442,6 @@ mod tests {
     /// its connection stayed open.
     #[test]
     fn requests_end_with_responses() {
-        let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(2) };
-        let connector = Arc::new(TcpConnector::default());
-        let peers = Peers::new(level::LATEST, identity, connector, Arc::default());
         let heartbeat = || AppendEntriesRequest::<TypeConfig> {
             vote: Vote { leader_id: LeaderId { term: 1, node_id: 2 }, committed: true },
             prev_log_id: None,
@@ -460,7 +451,7 @@ mod tests {
         let input = stream::iter(std::iter::repeat_with(heartbeat));
         let window = Arc::new(SendWindow::new());
         let closer = WindowCloser(Arc::clone(&window));
-        let mut requests = Box::pin(encode_appends(input, peers, Arc::default(), window));
+        let mut requests = Box::pin(encode_appends(input, Arc::default(), window));
         for _ in 0..APPENDS_IN_FLIGHT_MAX {
             assert!(matches!(requests.next().now_or_never(), Some(Some(_))));
         }

@@ -130,7 +130,7 @@ impl NetworkClient {
         &mut self,
         snapshot: &Snapshot,
     ) -> Result<KeptFiles, StreamingError<TypeConfig>> {
-        if !is_resumable(snapshot).await {
+        if !is_resumable(snapshot) {
             return Ok(KeptFiles::new());
         }
         let kept = self.peers.kept_files(self.target, limits::SNAPSHOT_FRAME_TIMEOUT).await;

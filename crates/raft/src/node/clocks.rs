@@ -67,9 +67,8 @@ impl Clocks {
         timestamp
     }
 
-    /// The time of day for a new entry; 0 if the cluster's feature level is too low to store times of day.
+    /// The time of day for a new entry.
     pub fn time_of_day_ms(&self) -> u64 {
-        let is_stored = self.replica.peers.level() >= quorate_state::level::V0_4;
-        if is_stored { self.time_of_day.unix_ms() } else { 0 }
+        self.time_of_day.unix_ms()
     }
 }

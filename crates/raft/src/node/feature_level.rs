@@ -1,17 +1,26 @@
-//! Raises the cluster's feature level once every member supports the next level; see [`quorate_state::level`].
+//! Raises the cluster's feature level, and keeps all other entries back until it is [`FLOOR`] or above.
+//!
+//! | the cluster | the leader raises it |
+//! |---|---|
+//! | is new, restored or imported | at once, to the level of the majority that forms it |
+//! | has data below the floor | at once, to the floor, and cancels a downgrade for that. A majority supports the floor; see `membership/floor.rs` |
+//! | is at the floor or above | once all members have supported the next level for a while, unless a downgrade is enabled |
 //!
 //! Members report the levels that they support with every call and in the response to each append stream. So the leader
 //! decides based on the releases that are running now. A member may still be rolled back to an older release just
 //! before the leader writes the entry that raises the level. That member stops when it reaches the entry.
+//!
+//! **Invariant:** below the floor, a member writes and forwards no commands but those of this file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::storage::RaftLogReader;
 use quorate_base::limits;
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::command::{Command, Group, Proposal, RaiseLevel};
-use quorate_state::level::{self, Level};
+use quorate_proto::quorate::command::{Command, Group, HoldLevel, Proposal, RaiseLevel};
+use quorate_state::level::{self, FLOOR, Level};
 use quorate_tasks::clock;
 
 use super::Node;
@@ -20,19 +29,47 @@ use crate::proposal;
 /// The interval at which the leader checks whether the feature level can be raised.
 const LEVEL_POLL: Duration = Duration::from_millis(250);
 
-/// The polling interval in a new cluster, where the level is raised immediately.
-const LEVEL_POLL_NEW: Duration = Duration::from_millis(5);
+/// The polling interval while the cluster cannot serve until its level has risen.
+const LEVEL_POLL_URGENT: Duration = Duration::from_millis(5);
 
 /// The index of the first entry that a leader writes after imported data. The data itself counts as entry 1.
 const FIRST_INDEX: u64 = 2;
 
-/// Waits until a new cluster has left level 0, at which it would refuse most commands of its first clients. Gives
-/// up after two election timeouts, because a member of release 0.1.0 can hold the level back.
-pub async fn wait_first_level(node: &Node) {
-    let is_empty = node.state.read_async().await.revision() == 1;
-    let deadline = clock::now() + node.engine.election_timeout() * 2;
-    while is_empty && node.level() == Level(0) && clock::now() < deadline {
-        tokio::time::sleep(LEVEL_POLL_NEW).await;
+impl Node {
+    /// Waits until this member has applied the entry that raises the feature level to [`FLOOR`] or above.
+    pub async fn wait_for_floor(&self) {
+        // The sender lives as long as the node.
+        drop(self.watch_applied().wait_for(|_| self.level() >= FLOOR).await);
+    }
+
+    /// Why the feature level stays below [`FLOOR`], and the remedy. `None` if it is not below, or about to rise.
+    pub async fn floor_obstacle(&self) -> Option<String> {
+        let level = self.level();
+        let is_behind = self.applied_index() < self.committed_index();
+        if level >= FLOOR || self.is_leader() || is_behind {
+            return None;
+        }
+        let is_held = self.state.read_async().await.downgrade_target().is_some();
+        let remedy = if is_held && self.has_leader() {
+            "A downgrade holds it there: run `quoratectl downgrade cancel` at another member"
+                .to_owned()
+        } else if let Some(outdated) = self.peers().outdated_members() {
+            format!("Upgrade or remove {outdated}")
+        } else if self.has_leader() {
+            "Its leader raises the level only when all members respond: start them, or upgrade the leader".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "this member serves at feature level {FLOOR} or above, but its cluster is at level {level}. {remedy}"
+        ))
+    }
+
+    /// Whether the feature level lets this member propose commands as the leader.
+    pub(super) fn may_propose(&self) -> bool {
+        let level = self.level();
+        level >= FLOOR
+            && (level == self.peers().version().supported() || self.is_founded.load(Relaxed))
     }
 }
 
@@ -47,7 +84,6 @@ impl LevelRaiser {
     pub(super) async fn run(self) {
         let mut leadership = self.node.watch_leadership();
         let mut agreed_since = None;
-        let mut is_founded = false;
         let mut logged = None;
         while self.node.level() < self.supported_level() {
             if !self.node.is_leader() {
@@ -55,21 +91,49 @@ impl LevelRaiser {
                 // The sender lives as long as the node.
                 drop(leadership.wait_for(|now| now.is_leader).await);
             }
-            let is_new = self.is_new_cluster().await || (!is_founded && self.is_new_import().await);
-            let next = self.level_supported_by_all(is_new);
-            is_founded |= next > Level(0) && next <= self.node.level();
+            // Decide only after the entries of earlier leaders, which may raise or hold the level themselves.
+            let deadline = clock::now() + self.node.engine.election_timeout();
+            let is_current = self.node.clocks.wait_timestamp_ms(deadline).await.is_some();
+            if !is_current || self.raise_before_serving().await {
+                tokio::time::sleep(LEVEL_POLL_URGENT).await;
+                continue;
+            }
+            self.node.is_founded.store(true, Relaxed);
+            let next = self.level_supported_by_all();
             let now = clock::now();
             agreed_since = agreed_since.filter(|(level, _)| *level == next).or(Some((next, now)));
             let since = agreed_since.map_or(now, |(_, since)| since);
             let is_stable = now.saturating_duration_since(since) >= limits::LEVEL_RAISE_DELAY;
-            if next > self.node.level() && (is_new || is_stable) && !self.is_held().await {
+            if is_stable && next > self.node.level() && !self.is_held().await {
                 self.raise_to(next).await;
             } else if is_stable && self.node.is_leader() {
                 self.log_obstacle(&mut logged);
             }
-            let pause = if is_new { LEVEL_POLL_NEW } else { LEVEL_POLL };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(LEVEL_POLL).await;
         }
+    }
+
+    /// Takes the next step towards the level at which the cluster begins to serve. Returns false if it is there.
+    async fn raise_before_serving(&self) -> bool {
+        let is_founded = self.node.is_founded.load(Relaxed);
+        let is_new = self.is_new_cluster().await || (!is_founded && self.is_new_import().await);
+        let Some(target) = (if is_new { self.level_of_founders() } else { Some(FLOOR) }) else {
+            return true;
+        };
+        if self.node.level() >= target {
+            return false;
+        }
+        if !self.is_held().await {
+            self.raise_to(target).await;
+        } else if self.node.level() < FLOOR {
+            tracing::warn!(
+                "canceling the downgrade: this release cannot serve below feature level {FLOOR}"
+            );
+            self.write(Body::HoldLevel(HoldLevel::default())).await;
+        } else {
+            return false;
+        }
+        true
     }
 
     fn supported_level(&self) -> Level {
@@ -80,8 +144,7 @@ impl LevelRaiser {
         self.node.state.read_async().await.downgrade_target().is_some()
     }
 
-    /// Whether nothing has been written yet. A cluster of release 0.1.0 that never had a key also counts as new. A new
-    /// cluster need not allow a rollback to an older release.
+    /// Whether nothing has been written yet. A new cluster need not allow a rollback to an older release.
     async fn is_new_cluster(&self) -> bool {
         let state = self.node.state.read_async().await;
         state.cluster_version().level == Level(0) && state.revision() == 1 && !state.is_imported()
@@ -115,10 +178,7 @@ impl LevelRaiser {
             Some(_) if !peers.is_unreachable(id) => None,
             _ => Some((id, "it is unreachable, so its release is unknown".to_owned())),
         };
-        let members = self.node.members();
-        let mut others =
-            members.iter().map(|member| member.id).filter(|id| *id != self.node.engine.member_id);
-        let found = others.find_map(obstacle);
+        let found = self.others().into_iter().find_map(obstacle);
         if let Some((id, reason)) = found.as_ref().filter(|_| found != *logged) {
             tracing::warn!(
                 member = format!("{id:x}"),
@@ -131,41 +191,47 @@ impl LevelRaiser {
         *logged = found;
     }
 
+    fn others(&self) -> Vec<u64> {
+        let ids = self.node.members().into_iter().map(|member| member.id);
+        ids.filter(|id| *id != self.node.engine.member_id).collect()
+    }
+
     /// The highest level that all members support. It is 0 if a member is unreachable, because that member may return
     /// with an older release.
-    ///
-    /// A new cluster is an exception, because it needs an incarnation id before it stores data, and it gets that id
-    /// when the level is raised. So in a new cluster, an unreachable member counts with the last level that it
-    /// reported. Members that have never reported a level are ignored as long as they are a minority.
-    fn level_supported_by_all(&self, is_new: bool) -> Level {
+    fn level_supported_by_all(&self) -> Level {
         let peers = self.node.peers();
-        let version = peers.version();
-        let members = self.node.members();
-        let others =
-            members.iter().map(|member| member.id).filter(|id| *id != self.node.engine.member_id);
-        let mut lowest = version.supported();
-        let mut silent = 0;
-        for id in others {
-            match version.supported_by(id) {
-                Some(level) if is_new || !peers.is_unreachable(id) => lowest = lowest.min(level),
-                None if is_new => silent += 1,
-                _ => return Level(0),
-            }
-        }
-        if silent * 2 < members.len() { lowest } else { Level(0) }
+        let supported = |id| peers.version().supported_by(id).filter(|_| !peers.is_unreachable(id));
+        let levels = self.others().into_iter().map(|id| supported(id).unwrap_or(Level(0)));
+        levels.fold(self.supported_level(), Level::min)
+    }
+
+    /// The highest level that the members of a new cluster support; `None` until a majority has reported one. The
+    /// cluster waits for no absent member, because it gets its incarnation id with its first level.
+    fn level_of_founders(&self) -> Option<Level> {
+        let version = self.node.peers().version();
+        let others = self.others();
+        let reported = others.iter().filter_map(|id| version.supported_by(*id));
+        let levels = Vec::from_iter(reported.filter(|level| *level >= FLOOR));
+        let is_majority = 2 * (levels.len() + 1) > others.len() + 1;
+        is_majority.then(|| levels.into_iter().fold(self.supported_level(), Level::min))
     }
 
     async fn raise_to(&self, level: Level) {
-        let deadline = clock::now() + self.node.engine.election_timeout();
-        let Some(time_unix_ms) = self.node.clocks.wait_timestamp_ms(deadline).await else { return };
+        debug_assert!(level >= FLOOR, "no cluster serves below the floor");
         let release = level::release_of(level).to_owned();
         // The rule is part of this entry, so no failover can lose it, or create it again after root has deleted it.
-        let creates_watch_rule = self.node.engine.options.creates_watch_rule
-            && level >= level::V0_8
-            && self.is_new_cluster().await;
+        let creates_watch_rule =
+            self.node.engine.options.creates_watch_rule && self.is_new_cluster().await;
         let incarnation = fastrand::u64(1..);
         let raise = RaiseLevel { level: level.0, release, incarnation, creates_watch_rule };
-        let command = Command::from(Body::RaiseLevel(raise));
+        self.write(Body::RaiseLevel(raise)).await;
+    }
+
+    /// Writes `body`, and waits at most an election timeout for its effect. The caller checks the state again.
+    async fn write(&self, body: Body) {
+        let Some(time_unix_ms) = self.node.clocks.timestamp_ms() else { return };
+        let Some(leader) = self.node.leader_term() else { return };
+        let command = Command { is_own: true, ..body.into() };
         // No caller waits for the result. The default epoch is 0, which no proposer uses.
         let group = Group {
             origin: self.node.engine.member_id,
@@ -173,12 +239,8 @@ impl LevelRaiser {
             ..Group::default()
         };
         let proposal = Proposal { time_unix_ms, groups: vec![group], ..Proposal::default() };
-        // Encode for at least level 1, so that a member that still runs release 0.1.0 fails to decode the entry and
-        // stops.
-        let needed = self.node.level().max(level::V0_2);
-        let Some(leader) = self.node.leader_term() else { return };
-        let written = self.node.write(leader, proposal::encode(needed, &proposal));
-        // On a timeout, the loop checks the level again.
+        let payload = proposal::encode(self.node.level().max(FLOOR), &proposal);
+        let written = self.node.write_at_any_level(leader, payload);
         drop(tokio::time::timeout(self.node.engine.election_timeout(), written).await);
     }
 }

@@ -3,13 +3,14 @@
 //!
 //! - `start`: builds a node and spawns its tasks
 //! - `clocks`: the current time, and the timestamps of new entries
-//! - `feature_level`: raises the cluster's feature level once every member supports it
+//! - `feature_level`: raises the cluster's feature level
 
 pub(super) mod clocks;
 pub(super) mod feature_level;
 pub(super) mod start;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use quorate_proto::quorate::command::TokenId;
 use quorate_proto::quorate::peer::{
     LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest,
 };
-use quorate_state::level::{Level, V0_3};
+use quorate_state::level::{FLOOR, Level};
 use quorate_tasks::{clock, watch};
 use tokio::sync::Notify;
 
@@ -70,6 +71,8 @@ pub struct Node {
     pub(super) follower: Arc<Follower>,
     pub(super) announcer: Arc<Announcer>,
     forwarder: Forwarder,
+    /// False while this member may be the first leader of a cluster that has yet to get its first feature level.
+    is_founded: AtomicBool,
 }
 
 /// An entry that this member has proposed as the leader.
@@ -102,6 +105,17 @@ impl Node {
     ///
     /// Dropping the future does not withdraw the entry.
     pub async fn write(&self, leader: LeaderTerm, payload: Bytes) -> Result<(), WriteError> {
+        if !self.may_propose() {
+            return Err(WriteError::NotAppended);
+        }
+        self.write_at_any_level(leader, payload).await
+    }
+
+    async fn write_at_any_level(
+        &self,
+        leader: LeaderTerm,
+        payload: Bytes,
+    ) -> Result<(), WriteError> {
         let (responder, applied) = ProgressResponder::complete_only();
         self.submit(payload, leader, responder).await?;
         self.wait_applied(applied).await
@@ -113,6 +127,9 @@ impl Node {
         leader: LeaderTerm,
         payload: Bytes,
     ) -> Result<AppendedEntry<'_>, WriteError> {
+        if !self.may_propose() {
+            return Err(WriteError::NotAppended);
+        }
         let (responder, committed, applied) = ProgressResponder::new();
         self.submit(payload, leader, responder).await?;
         Ok(AppendedEntry { node: self, committed, applied })
@@ -158,10 +175,9 @@ impl Node {
         // would be unknown. The caller waits and retries instead.
         let leader = self.leader().filter(|leader| *leader == to.member && !self.is_leader());
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
-        let version = self.engine.peers.version();
-        if version.supported_by(leader).unwrap_or_default() < version.cluster_version().level {
-            // Do not forward to a leader whose release does not support the cluster's feature level. It would drop
-            // unknown fields, and is about to stop anyway.
+        let supported = self.engine.peers.version().supported_by(leader).unwrap_or_default();
+        // A leader whose release does not support the feature level would drop unknown fields, and is about to stop.
+        if !(FLOOR..=supported).contains(&self.level()) {
             return Err(WriteError::NotAppended);
         }
         let left = deadline.saturating_duration_since(clock::now());
@@ -181,11 +197,6 @@ impl Node {
     /// Waits until a write of unknown outcome is either applied here or certainly lost. Returns false if that is still
     /// unknown at `deadline`.
     pub async fn wait_settled(&self, write: SentWrite, deadline: Instant) -> bool {
-        // Below feature level 2, a write is never certainly lost: the leader may run an earlier release, which appends
-        // a forwarded write in any term.
-        if self.level() < V0_3 {
-            return false;
-        }
         let settled = self.engine.replica.applied_leaders.wait_settled(write);
         tokio::time::timeout_at(deadline.into(), settled).await.unwrap_or(false)
     }

@@ -1,6 +1,7 @@
 //! Starts a [`Node`]: recovers openraft, builds each part from those below it, and spawns their tasks.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -23,6 +24,7 @@ use crate::engine::log_reader::LogReader;
 use crate::health::{HealthMonitor, supervise};
 use crate::log::{LogStore, PurgePoint};
 use crate::membership::Membership;
+use crate::membership::empty_disk::is_blank;
 use crate::network::Network;
 use crate::options::{NodeOptions, StartError, raft_config};
 use crate::peers::{Forwarder, Peers};
@@ -66,6 +68,7 @@ impl Node {
         let member_id = peers.member_id();
         let sole_member = track_sole_member(&log, member_id).await?;
         let delays_campaign = has_data && log.is_sole_voter(member_id);
+        let is_founded = AtomicBool::new(!is_blank(&log));
         let comparison =
             Comparison::new(member_id, state_dir.has_diverged(), options.serves_diverged);
         let replica = Replica::new(ReplicaParts {
@@ -109,8 +112,9 @@ impl Node {
             clocks: Clocks::new(&engine.replica, &view),
             membership: Membership::new(&engine, &view, &elections, &read_index),
             recovery: Recovery::new(&engine, &view, &announcer, &purge_point),
-            follower: Follower::new(&engine, &view, &health),
+            follower: Follower::new(&engine, &view),
             forwarder: Forwarder::new(peers),
+            is_founded,
             elections,
             health,
             engine,

@@ -12,8 +12,7 @@ use quorate_state::level::Level;
 use tonic::Response;
 use tonic::metadata::MetadataValue;
 
-/// Metadata keys of a reply to `Standing`, from release 0.6.0 on: the fields of [`Restore`], and
-/// [`BootstrapPlan::awaits_restore`].
+/// Metadata keys of a reply to `Standing`: the fields of [`Restore`], and [`BootstrapPlan::awaits_restore`].
 const RESTORE_DIGEST: &str = "quorate-restore-digest";
 const RESTORE_BUMP: &str = "quorate-restore-bump";
 const AWAITS_RESTORE: &str = "quorate-awaits-restore";
@@ -36,7 +35,7 @@ pub struct BaseSnapshot {
 /// Describes a restored backup, of which several members may have a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Restore {
-    /// Equal for copies that give the same state. Releases before 0.6.0 use it as [`BaseSnapshot::id`].
+    /// Equal for copies that give the same state.
     pub digest: u64,
     /// The number of revisions that the restore skips.
     pub bump_revision: u64,

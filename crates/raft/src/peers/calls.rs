@@ -16,6 +16,7 @@ use quorate_proto::quorate::peer::{
     ReadIndexRequest, RedisStatusRequest, RejoinReply, RejoinRequest, SnapshotFrame, Standing,
     StandingRequest,
 };
+use quorate_state::level::FLOOR;
 use quorate_storage::sled::KeptFiles;
 use quorate_tasks::clock;
 use tonic::Code;
@@ -107,7 +108,7 @@ impl Peers {
         PeerClient::new(channel).fate_of_entry(request).await.is_ok()
     }
 
-    /// Makes a call that a running member of any release answers at once.
+    /// Makes a call that a running member answers at once.
     async fn ping(
         &self,
         link: &Arc<Link>,
@@ -116,10 +117,7 @@ impl Peers {
     ) -> Result<(), tonic::Status> {
         let mut client = PeerClient::new(self.channel_on(link, url).map_err(unavailable)?);
         let request = self.request_within(timeout, link.member, AwaitAppliedRequest { index: 0 });
-        match client.await_applied(request).await {
-            Err(status) if status.code() != Code::Unimplemented => Err(status),
-            _ => Ok(()),
-        }
+        client.await_applied(request).await.map(drop)
     }
 
     /// Requests a read index from `leader`.
@@ -197,8 +195,10 @@ impl Peers {
         let mut request = self.request_within(timeout, target, message);
         request.extensions_mut().insert(Repeatable);
         let response = client.standing(request).await?;
-        let (supported, current) = self.version.record_response(target, response.metadata());
-        let standing = response.get_ref().standing();
+        let (supported, current) = self.version.record(target, response.metadata());
+        // No cluster is formed or joined on the word of a member that could not take part in it.
+        let standing =
+            if supported < FLOOR { Standing::Unsure } else { response.get_ref().standing() };
         // A new cluster starts with the highest level that its members support.
         let level = if standing == Standing::Blank { supported } else { current };
         let incarnation = incarnation_in(response.metadata());
@@ -220,7 +220,7 @@ impl Peers {
     /// Reads the wall clock of `target`, in milliseconds of Unix time.
     ///
     /// # Errors
-    /// If the member does not respond in time, or its release does not support the request.
+    /// If the member does not respond in time.
     pub async fn wall_clock(&self, target: u64) -> Result<u64, tonic::Status> {
         let request =
             self.request_within(self.timeouts().query(), target, RedisStatusRequest::default());
@@ -233,7 +233,7 @@ impl Peers {
     pub(crate) async fn await_applied(&self, target: u64, index: u64, timeout: Duration) {
         let Ok(channel) = self.channel(target, Traffic::Requests) else { return };
         let request = self.request_within(timeout, target, AwaitAppliedRequest { index });
-        // A failure does not mark the member as unreachable: it may only be slow, or run an older release.
+        // A failure does not mark the member as unreachable: it may only be slow.
         drop(PeerClient::new(channel).await_applied(request).await);
     }
 

@@ -159,7 +159,6 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
             let mut response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
             removed_members.check_response(response.headers(), &version);
             if let Some(outcome) = outcome_of(&response) {
-                // Earlier releases do not name their formation, so their refusals change nothing.
                 let other = Formation::of_refusal(response.headers());
                 if other.is_some() || matches!(outcome, Outcome::Answered) {
                     foreign_voters.record(link.member, other);
@@ -179,8 +178,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
 fn outcome_of<B>(response: &Response<B>) -> Option<Outcome> {
     let code = response.headers().get(Status::GRPC_STATUS);
     match code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes())) {
-        // Earlier releases lack some calls.
-        Code::Ok | Code::Unimplemented if response.status().is_success() => Some(Outcome::Answered),
+        Code::Ok if response.status().is_success() => Some(Outcome::Answered),
         Code::FailedPrecondition => Some(Outcome::Refused),
         _ => None,
     }

@@ -5,7 +5,7 @@
 //! when it applies the group.
 //!
 //! The stream is only an optimisation. While no stream is open, each group is sent as a separate call. No stream is
-//! opened if the leader cannot be reached, refuses this member or runs an earlier release.
+//! opened if the leader cannot be reached or refuses this member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_proto::quorate::peer::{ForwardOutcome, ForwardReply, ForwardRequest};
-use quorate_state::level::V0_3;
 use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::Status;
@@ -121,10 +120,8 @@ impl Forwarder {
         let now = clock::now();
         let is_within = |at: Option<Instant>, time| at.is_some_and(|at| now < at + time);
         let is_busy = is_within(state.called_at.replace(now), BUSY_INTERVAL);
-        let is_supported =
-            self.peers.version().supported_by(leader.member).is_some_and(|level| level >= V0_3);
         let may_be_opening = is_within(state.opened_at, self.peers.timeouts().call());
-        if is_busy && is_supported && !may_be_opening {
+        if is_busy && !may_be_opening {
             state.opened_at = Some(now);
             state.stream = Some(ForwardStream::open(&self.peers, leader));
         }

@@ -46,7 +46,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::{Metrics, PeerMetrics};
-use quorate_state::level::Level;
+use quorate_state::level::{FLOOR, Level, release_of};
 use quorate_tasks::clock;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
@@ -159,6 +159,16 @@ impl Peers {
     /// The feature level that is in effect.
     pub fn level(&self) -> Level {
         self.version().cluster_version().level
+    }
+
+    /// Names the members whose release does not support [`FLOOR`], if there are any.
+    pub(crate) fn outdated_members(&self) -> Option<String> {
+        let describe = |id: u64| {
+            let level = self.version.supported_by(id).filter(|level| *level < FLOOR)?;
+            Some(format!("{} (release {})", self.urls(id)?.join(","), release_of(level)))
+        };
+        let members = Vec::from_iter(self.others().into_iter().filter_map(describe));
+        (!members.is_empty()).then(|| members.join(" and "))
     }
 
     /// What the members have told each other about their health.

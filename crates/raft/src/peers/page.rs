@@ -15,7 +15,7 @@ use super::{Peers, Traffic};
 const PAGE_BYTES_MAX: usize = 64 << 10;
 
 impl Peers {
-    /// Fetches the page at `path` from `target`. The body is empty if the member's release does not have the page.
+    /// Fetches the page at `path` from `target`.
     ///
     /// # Errors
     /// If there is no complete response within `timeout`, or if its status is not a success.

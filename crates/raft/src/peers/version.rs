@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
-use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};
+use quorate_state::level::{self, ClusterVersion, FLOOR, Level, UnsupportedLevel};
 use quorate_tasks::{clock, watch};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
@@ -43,6 +43,8 @@ pub struct PeerVersion {
     foreign_member: watch::Sender<u64>,
     /// See [`PeerVersion::require_proof`].
     requires_proof: AtomicBool,
+    /// See [`PeerVersion::has_seen_floor`].
+    has_seen_floor: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -63,6 +65,7 @@ impl PeerVersion {
             logged,
             foreign_member: watch::Sender::new(0),
             requires_proof: AtomicBool::new(false),
+            has_seen_floor: AtomicBool::new(false),
         }
     }
 
@@ -86,12 +89,21 @@ impl PeerVersion {
         self.others.lock().get(&member).copied()
     }
 
-    /// Records the levels in the metadata of a response. Returns the highest level that `member` supports, and the
-    /// level in effect on that member.
-    pub(crate) fn record_response(&self, member: u64, metadata: &MetadataMap) -> (Level, Level) {
+    /// Records the levels in the metadata of a call or a response of `member`. Returns the highest level that it
+    /// supports, and the level in effect on it.
+    pub(crate) fn record(&self, member: u64, metadata: &MetadataMap) -> (Level, Level) {
         let supported = number(metadata, SUPPORTED_LEVEL);
+        let current = number(metadata, CURRENT_LEVEL);
         self.others.lock().insert(member, supported);
-        (supported, number(metadata, CURRENT_LEVEL))
+        if current >= FLOOR {
+            self.has_seen_floor.store(true, Ordering::Relaxed);
+        }
+        (supported, current)
+    }
+
+    /// Whether another member has reported that the cluster is at [`FLOOR`] or above.
+    pub(crate) fn has_seen_floor(&self) -> bool {
+        self.has_seen_floor.load(Ordering::Relaxed)
     }
 
     /// Forgets the level that `member` has reported, because the report came from another cluster.
@@ -101,10 +113,6 @@ impl PeerVersion {
 
     /// Adds this member's versions to `metadata`.
     pub(crate) fn write_metadata(&self, metadata: &mut MetadataMap) {
-        // The first release sends no versions.
-        if self.supported == Level(0) {
-            return;
-        }
         let ClusterVersion { level, incarnation } = self.cluster_version();
         metadata.insert(SUPPORTED_LEVEL, MetadataValue::from(self.supported.0));
         if level > Level(0) {
@@ -124,43 +132,37 @@ impl PeerVersion {
         Some(incarnation)
     }
 
-    /// Sets whether [`PeerVersion::is_own_cluster`] requires an incarnation id at every feature level. A member that
-    /// forms a cluster knows the releases of the others before the level has risen.
+    /// Sets whether this member, while it has no incarnation id, may be about to get a new one by a restore.
     pub(crate) fn require_proof(&self, requires_proof: bool) {
         self.requires_proof.store(requires_proof, Ordering::Relaxed);
     }
 
-    /// Whether a refusal with `headers` counts as one by this member's cluster. Releases before 0.6.0 send no
-    /// incarnation id with it, so none is required as long as they may be members.
+    /// Whether a refusal with `headers` counts as one by this member's cluster.
     pub(super) fn is_own_cluster(&self, headers: &HeaderMap) -> bool {
-        let own = self.cluster_version();
-        let sender = incarnation_in(&MetadataMap::from_headers(headers.clone()));
-        if own.incarnation != 0 && sender != 0 {
-            return sender == own.incarnation;
+        match self.cluster_version().incarnation {
+            0 => !self.requires_proof.load(Ordering::Relaxed),
+            own => own == incarnation_in(&MetadataMap::from_headers(headers.clone())),
         }
-        own.level < level::V0_6 && !self.requires_proof.load(Ordering::Relaxed)
     }
 
     /// Checks whether the feature levels of `member` allow its call with `metadata` to be served.
     ///
     /// # Errors
-    /// If the member does not support the cluster's feature level, or uses a level that this release does not support.
-    /// Each case is logged.
+    /// If the member does not support [`FLOOR`] or the cluster's feature level, or uses a level that this release does
+    /// not support. Each case is logged.
     pub(crate) fn check(&self, member: u64, metadata: &MetadataMap) -> Result<(), Status> {
-        let supported = number(metadata, SUPPORTED_LEVEL);
-        let level = number(metadata, CURRENT_LEVEL);
-        self.others.lock().insert(member, supported);
-        let own = self.cluster_version();
+        let (supported, level) = self.record(member, metadata);
+        let required = self.cluster_version().level.max(FLOOR);
         let refusal = if level > self.supported {
             let what = format!("the cluster of member {member:x}");
             UnsupportedLevel { what, level, release: String::new(), known: self.supported }
                 .to_string()
-        } else if supported < own.level {
+        } else if supported < required {
             format!(
-                "member {member:x} supports feature levels up to {supported}, but the cluster is at level {}, which \
-                 requires release {} or later: start such a release there",
-                own.level,
-                level::release_of(own.level)
+                "member {member:x} runs release {}, but feature level {required} requires release {} or later: start \
+                 such a release there",
+                level::release_of(supported),
+                level::release_of(required)
             )
         } else {
             return Ok(());
@@ -203,16 +205,11 @@ pub(crate) fn incarnation_in(metadata: &MetadataMap) -> u64 {
     text(metadata, INCARNATION).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
 }
 
-/// The highest feature level that the sender of `metadata` supports.
-pub(super) fn supported_level_in(metadata: &MetadataMap) -> Level {
-    number(metadata, SUPPORTED_LEVEL)
-}
-
 fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
     metadata.get(key)?.to_str().ok()
 }
 
-/// Parses the level under `key`. Defaults to 0, because the first release sends no levels.
+/// Parses the level under `key`. Defaults to 0, which is not sent.
 fn number(metadata: &MetadataMap, key: &str) -> Level {
     text(metadata, key).and_then(|text| text.parse().ok()).map_or(Level(0), Level)
 }
@@ -221,9 +218,12 @@ fn number(metadata: &MetadataMap, key: &str) -> Level {
 mod tests {
     use super::*;
 
-    fn version(known: u32, level: u32, incarnation: u64) -> PeerVersion {
-        let version = PeerVersion::new(Level(known));
-        version.set_cluster_version(ClusterVersion { level: Level(level), incarnation });
+    /// The levels count from the floor.
+    fn version(known: i32, level: Option<i32>, incarnation: u64) -> PeerVersion {
+        let from_floor = |offset| Level(FLOOR.0.saturating_add_signed(offset));
+        let version = PeerVersion::new(from_floor(known));
+        let level = level.map_or(Level(0), from_floor);
+        version.set_cluster_version(ClusterVersion { level, incarnation });
         version
     }
 
@@ -239,12 +239,11 @@ mod tests {
     #[test]
     fn members_of_one_incarnation_are_accepted() {
         for (receiver, caller) in [
-            (version(1, 1, 5), version(1, 1, 5)),
-            (version(1, 1, 5), version(1, 0, 0)),
-            (version(1, 0, 0), version(1, 1, 5)),
-            (version(1, 0, 0), version(0, 0, 0)),
-            (version(0, 0, 0), version(1, 0, 0)),
-            (version(1, 1, 5), version(2, 1, 5)),
+            (version(0, Some(0), 5), version(0, Some(0), 5)),
+            (version(0, Some(0), 5), version(0, None, 0)),
+            (version(0, None, 0), version(0, Some(0), 5)),
+            (version(1, Some(-3), 5), version(0, Some(-3), 5)),
+            (version(0, Some(0), 5), version(1, Some(0), 5)),
         ] {
             assert_eq!(call(&receiver, &caller), Ok(()), "{receiver:?} {caller:?}");
         }
@@ -253,31 +252,42 @@ mod tests {
     /// Regression: two incarnations of a cluster have the same ids, and their members exchanged data.
     #[test]
     fn other_incarnation_is_refused() {
-        let text = call(&version(1, 1, 5), &version(1, 1, 6)).unwrap_err();
+        let text = call(&version(0, Some(0), 5), &version(0, Some(0), 6)).unwrap_err();
         assert!(text.contains("another incarnation"), "{text}");
     }
 
     #[test]
-    fn refusal_without_incarnation_counts_only_among_earlier_releases() {
+    fn refusal_counts_only_within_an_incarnation() {
         let counts = |receiver: &PeerVersion, sender: PeerVersion| {
             let mut metadata = MetadataMap::new();
             sender.write_metadata(&mut metadata);
             receiver.is_own_cluster(&metadata.into_headers())
         };
-        assert!(counts(&version(5, 5, 7), version(5, 5, 7)));
-        assert!(!counts(&version(5, 5, 7), version(5, 5, 8)));
-        assert!(!counts(&version(5, 5, 7), version(0, 0, 0)));
-        let upgrading = version(5, 4, 7);
-        assert!(counts(&upgrading, version(0, 0, 0)));
-        upgrading.require_proof(true);
-        assert!(!counts(&upgrading, version(0, 0, 0)));
+        let own = version(0, Some(0), 7);
+        assert!(counts(&own, version(0, Some(0), 7)));
+        assert!(!counts(&own, version(0, Some(0), 8)));
+        assert!(!counts(&own, version(0, None, 0)));
+        let joining = version(0, None, 0);
+        assert!(counts(&joining, version(0, Some(0), 7)));
+        joining.require_proof(true);
+        assert!(!counts(&joining, version(0, Some(0), 7)));
     }
 
     #[test]
     fn unsupported_levels_are_refused() {
-        let text = call(&version(1, 1, 5), &version(0, 0, 0)).unwrap_err();
-        assert!(text.contains("level 1") && text.contains(level::release_of(Level(1))), "{text}");
-        let text = call(&version(1, 1, 5), &version(2, 2, 5)).unwrap_err();
-        assert!(text.contains("is of level 2"), "{text}");
+        let text = call(&version(1, Some(1), 5), &version(0, Some(0), 5)).unwrap_err();
+        assert!(text.contains(&format!("level {} requires", FLOOR.0 + 1)), "{text}");
+        let text = call(&version(0, Some(0), 5), &version(1, Some(1), 5)).unwrap_err();
+        assert!(text.contains(&format!("is of level {}", FLOOR.0 + 1)), "{text}");
+    }
+
+    #[test]
+    fn release_below_the_floor_is_refused_at_its_own_level() {
+        let receiver = version(1, Some(-1), 5);
+        let text = call(&receiver, &version(-1, Some(-1), 5)).unwrap_err();
+        assert!(text.contains(&format!("release {} or later", level::release_of(FLOOR))), "{text}");
+        assert!(!receiver.has_seen_floor());
+        call(&receiver, &version(0, Some(0), 5)).unwrap();
+        assert!(receiver.has_seen_floor());
     }
 }

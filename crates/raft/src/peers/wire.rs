@@ -73,14 +73,11 @@ fn check_entries(
     Ok(())
 }
 
-/// Encodes an append request, with a checksum for each entry if `has_checksums` is set.
-pub(crate) fn append_request_to_pb(
-    request: AppendEntriesRequest<TypeConfig>,
-    has_checksums: bool,
-) -> pb::AppendRequest {
+/// Encodes an append request, with a checksum for each entry.
+pub(crate) fn append_request_to_pb(request: AppendEntriesRequest<TypeConfig>) -> pb::AppendRequest {
     let entry = |entry| {
         let mut entry = codec::entry_to_pb(entry);
-        entry.checksum = has_checksums.then(|| checksum(&entry));
+        entry.checksum = Some(checksum(&entry));
         entry
     };
     pb::AppendRequest {
@@ -307,7 +304,7 @@ mod tests {
         assert!(append_request_from_pb(sent.clone(), LEADER).is_ok());
         sent.entries[0].body = Some(pb::entry::Body::Proposal("put a c".into()));
         assert!(append_request_from_pb(sent.clone(), LEADER).is_err());
-        // The first release sends no checksums.
+        // Release 0.8.0 sends no checksums until a new cluster has its first level.
         sent.entries[0].checksum = None;
         assert!(append_request_from_pb(sent, LEADER).is_ok());
     }

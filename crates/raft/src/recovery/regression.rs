@@ -1,8 +1,8 @@
 //! Detects log regressions: a running follower lacks entries that it had acknowledged.
 //!
 //! Normally, the rejoin check (`rejoin`) detects lost entries when a member restarts. That check misses the loss if the
-//! member's request does not reach the leader, or if the member runs a release without the check. The leader then
-//! notices the loss at the first append that does not match the follower's log. openraft assumes that acknowledged
+//! member's request does not reach the leader. The leader then notices
+//! the loss at the first append that does not match the follower's log. openraft assumes that acknowledged
 //! entries are never lost, and would repeat the same append forever. So the leader calls `allow_shorter_log` before
 //! openraft sees the conflict. That call makes openraft search for the end of the follower's log again.
 

@@ -110,8 +110,8 @@ async fn request_replies(
         for (other, answer) in join_all(requests).await {
             match answer {
                 Ok(reply) => replies.push(reply),
-                // The member counts as silent, and is asked again.
-                Err(status) if !is_final(&status) => {
+                // Unless the other member refuses this one, it counts as silent, and is asked again.
+                Err(status) if status.code() != Code::FailedPrecondition => {
                     preliminary.extend(preliminary_reply(&status).map(|reply| (other, reply)));
                     continue;
                 }
@@ -136,12 +136,6 @@ async fn request_replies(
 fn preliminary_reply(status: &Status) -> Option<RejoinReply> {
     let details = Some(status.details()).filter(|details| !details.is_empty());
     RejoinReply::decode(details?).ok()
-}
-
-/// Whether retrying a failed call is pointless: the other member's release does not support the request, or the other
-/// member refuses this member.
-fn is_final(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition)
 }
 
 /// Saves the newest leader's vote and the minimum log id.

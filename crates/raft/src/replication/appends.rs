@@ -9,7 +9,6 @@ use futures_util::{StreamExt, stream};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use quorate_proto::quorate::peer::{AppendRequest, AppendResponse, DigestSample};
-use quorate_state::level::{V0_3, V0_5};
 use quorate_tasks as tasks;
 use tonic::{Code, Status, Streaming};
 
@@ -17,8 +16,6 @@ use super::deferred::defer;
 use super::early_commit::{Commit, EarlyCommit};
 use crate::election::leadership::LeaderView;
 use crate::engine::Engine;
-use crate::health::HealthMonitor;
-use crate::peers::health::Problem;
 use crate::peers::wire;
 use crate::types::{LogId, TypeConfig, Vote};
 
@@ -29,20 +26,11 @@ type Refusal = Result<AppendResponse, Status>;
 pub(crate) struct Follower {
     engine: Arc<Engine>,
     view: Arc<LeaderView>,
-    health: Arc<HealthMonitor>,
 }
 
 impl Follower {
-    pub(crate) fn new(
-        engine: &Arc<Engine>,
-        view: &Arc<LeaderView>,
-        health: &Arc<HealthMonitor>,
-    ) -> Arc<Follower> {
-        Arc::new(Follower {
-            engine: Arc::clone(engine),
-            view: Arc::clone(view),
-            health: Arc::clone(health),
-        })
+    pub(crate) fn new(engine: &Arc<Engine>, view: &Arc<LeaderView>) -> Arc<Follower> {
+        Arc::new(Follower { engine: Arc::clone(engine), view: Arc::clone(view) })
     }
 
     /// Appends the `messages` of the leader `sender`, and returns the responses in the same order.
@@ -79,14 +67,10 @@ impl Follower {
             }
         });
         // Defer replies that report no progress. They usually acknowledge only a new commit index, and the leader does
-        // not wait for them. Below feature level 2, defer nothing, because earlier releases measure the round-trip time
-        // with these replies.
+        // not wait for them.
         let mut last_matched = None;
-        let peers = Arc::clone(&self.engine.peers);
         let answers = defer(answers, move |answer| match answer {
-            Ok(Ok(matched)) => {
-                last_matched.replace(*matched) == Some(*matched) && peers.level() >= V0_3
-            }
+            Ok(Ok(matched)) => last_matched.replace(*matched) == Some(*matched),
             _ => false,
         });
         let responses = answers.map(move |answer| match answer {
@@ -277,22 +261,7 @@ impl AppendRequests {
         }
         // Requests of earlier streams may still be waiting for the disk. Stop reading until they are done. Otherwise a
         // leader that keeps reconnecting would exhaust this member's memory.
-        self.follower.engine.wait_queue_drained().await.ok()?;
-        // A leader before 0.5.0 reads no health reports. Withhold its heartbeats while the log hangs, or it would count
-        // on this member when it changes the membership.
-        if self
-            .follower
-            .engine
-            .peers
-            .version()
-            .supported_by(self.sender)
-            .is_none_or(|level| level < V0_5)
-            && self.follower.health.status().has(Problem::LogHangs)
-        {
-            let log = &self.follower.engine.replica.log;
-            log.wait_durable(log.last_index()?).await.ok()?;
-        }
-        Some(())
+        self.follower.engine.wait_queue_drained().await.ok()
     }
 
     fn refuse(&self, why: &str) {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! An announcement is an append request without a vote, whose `previous` is the entry. It has no response. Only distant
-//! followers that forward writes get announcements, from feature level 4 on. `tests/model/` checks the rule.
+//! followers that forward writes get announcements. `tests/model/` checks the rule.
 //!
 //! **Invariants:**
 //! - The leader treats what it has announced as possibly committed: every read index covers it, and so does the reply
@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_proto::quorate::peer::AppendRequest;
-use quorate_state::level::V0_5;
 use quorate_tasks::clock;
 
 use crate::codec;
@@ -57,7 +56,7 @@ impl Announcer {
     /// Records that `follower` has forwarded a write.
     pub(crate) fn forwarded(&self, follower: u64) {
         let distance = self.peers.distances().to(follower);
-        if !distance.is_zero() && self.peers.level() >= V0_5 {
+        if !distance.is_zero() {
             let until = clock::now() + distance + WRITER_TIME;
             self.followers.lock().entry(follower).or_default().writes_until = Some(until);
         }

@@ -18,7 +18,6 @@ use quorate_proto::quorate::peer::{
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords,
 };
 use quorate_state::SnapshotReader;
-use quorate_state::level::{V0_3, V0_4};
 use quorate_storage::sled::{FileBlock, FileExport, KeptFiles};
 use quorate_storage::{Backend, StorageError};
 use quorate_tasks as tasks;
@@ -40,10 +39,9 @@ const SNAPSHOT_READ_BYTES: usize = 4 * 1024 * 1024;
 const FILES_BYTES_MIN: u64 = 16 << 20;
 
 /// Whether `snapshot` may have enough value files to resume an earlier transfer.
-pub(crate) async fn is_resumable(snapshot: &Snapshot) -> bool {
+pub(crate) fn is_resumable(snapshot: &Snapshot) -> bool {
     let SnapshotData::Outgoing(outgoing) = &snapshot.snapshot else { return false };
     outgoing.backend.size_bytes() >= FILES_BYTES_MIN
-        && outgoing.replica.state.read_async().await.level() >= V0_4
 }
 
 /// Streams the frames of `snapshot` as fast as the `receiver` reads them. If `kept` is `Some`, the state may be sent as
@@ -112,10 +110,6 @@ struct ExportedFiles {
 async fn export_files(replica: &Replica, vote: &Vote, kept: KeptFiles) -> Option<ExportedFiles> {
     // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
-    // Releases before 0.3.0 understand only records.
-    if state.cluster_version().level < V0_3 {
-        return None;
-    }
     let header = header_of(vote, &meta_of(&state).ok()?, state.revision());
     let files = state.backend().export_files(files_bytes_min())?.resuming(kept);
     Some(ExportedFiles { header, files })

@@ -94,10 +94,11 @@ mod tests {
 
     use futures_util::FutureExt;
     use quorate_base::identity::{ClusterId, Identity, MemberId};
-    use quorate_state::level::{ClusterVersion, LATEST, V0_2};
+    use quorate_state::level::{ClusterVersion, LATEST};
 
     use super::*;
     use crate::peers::TcpConnector;
+    use crate::peers::health::Succession;
 
     #[test]
     fn only_an_own_name_or_an_address_is_this_member() {
@@ -118,7 +119,7 @@ mod tests {
     fn member(cluster: u64, id: u64, incarnation: u64) -> Arc<Peers> {
         let identity = Identity { cluster_id: ClusterId(cluster), member_id: MemberId(id) };
         let peers = Peers::new(LATEST, identity, Arc::new(TcpConnector::default()), Arc::default());
-        peers.version().set_cluster_version(ClusterVersion { level: V0_2, incarnation });
+        peers.version().set_cluster_version(ClusterVersion { level: LATEST, incarnation });
         peers
     }
 
@@ -131,8 +132,8 @@ mod tests {
         peers.set_configured_urls(vec!["http://own:2380".to_owned()]);
         let mut request = Request::post(format!("http://{host}:2380/")).body(()).unwrap();
         *request.headers_mut() = caller.request(3, ()).into_parts().0.into_headers();
-        // Without the level, the leader is taken to have a majority.
-        request.headers_mut().remove("quorate-knows-level");
+        let succession = Succession::default().encode();
+        request.headers_mut().insert("quorate-succession", succession.parse().unwrap());
         peers.mark_if_misdirected(&mut request);
         let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
         peers.check_leader(&metadata).expect_err("the call is refused");

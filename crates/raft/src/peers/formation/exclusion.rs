@@ -4,14 +4,12 @@ use std::sync::atomic::Ordering;
 
 use quorate_proto::quorate::peer::StandingRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
-use quorate_state::level::V0_5;
 use quorate_tasks::clock;
 use tonic::metadata::MetadataMap;
 
 use super::{Conflict, Formation, REMEDY};
 use crate::peers::Peers;
 use crate::peers::health::reports_majority;
-use crate::peers::version::supported_level_in;
 
 impl Peers {
     /// Why this member is kept out of its cluster, and what to do. `None` if it is not.
@@ -45,10 +43,7 @@ impl Peers {
 
     /// Records a refused call with `metadata` by the leader of `other`.
     pub(in crate::peers) fn record_foreign_leader(&self, other: Formation, metadata: &MetadataMap) {
-        // Earlier releases send no briefings. A majority has at least elected the caller.
-        let is_briefed = supported_level_in(metadata) >= V0_5;
-        let has_majority = if is_briefed { reports_majority(metadata) } else { Some(true) };
-        if let Some(has_majority) = has_majority {
+        if let Some(has_majority) = reports_majority(metadata) {
             self.foreign_leaders.record_claim(other, has_majority, self.timeouts(), clock::now());
         }
     }
@@ -74,7 +69,7 @@ impl Peers {
             && !self.removed_members.contains(member)
     }
 
-    /// Whether the member at `url` reports that it belongs to another formation. Releases before 0.6.0 never do.
+    /// Whether the member at `url` reports that it belongs to another formation.
     pub async fn is_other_formation_at(&self, url: &str) -> bool {
         let Ok(connection) = self.connector.connect(0, url) else { return false };
         let mut client = PeerClient::new(connection);

@@ -2,8 +2,7 @@
 //!
 //! A follower attaches its [`Report`] to each response. The leader attaches a [`Briefing`] to each request, which
 //! describes the rest of the cluster from that follower's point of view. Both are lists of numbers, to which later
-//! releases may append. Releases before 0.5.0 send neither, and count as healthy while they respond.
-//! From 0.6.0 on, a briefing comes with the [`Succession`].
+//! releases may append. A briefing comes with the [`Succession`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -39,7 +38,7 @@ pub(crate) struct Report {
     pub(crate) backlog_bytes: usize,
     /// Whether the member's `--quorate-preferred-leaders` names it, and it is fit to lead.
     pub(crate) is_preferred: bool,
-    /// `None` before release 0.6.0.
+    /// `None` until the member has reported it.
     pub(crate) reach: Option<Reach>,
 }
 
@@ -77,7 +76,7 @@ impl Report {
 
     /// Whether this member's disk may be the reason why it has not acknowledged entries for `time`.
     pub(crate) fn may_wait_for_disk(&self, time: Duration) -> bool {
-        // A release before 0.6.0 may report nothing at all.
+        // It may not have reported anything yet.
         let is_unknown = self.reach.is_none();
         let is_waiting = match self.problem {
             Some(Problem::DiskFull | Problem::LogHangs) => true,
@@ -210,7 +209,7 @@ impl HealthExchange {
         self.0.lock().succession = Some(succession);
     }
 
-    /// The succession of the last briefing; `None` if its sender runs a release before 0.6.0.
+    /// The succession of the last briefing, if there was one.
     pub(crate) fn succession(&self) -> Option<Succession> {
         self.0.lock().succession.clone()
     }
@@ -308,11 +307,7 @@ impl HealthExchange {
 /// that has just been elected.
 pub(crate) fn reports_majority(metadata: &MetadataMap) -> Option<bool> {
     let succession = metadata.get(SUCCESSION_KEY).and_then(|value| value.to_str().ok());
-    match succession.and_then(Succession::decode) {
-        Some(succession) => Some(!succession.lacks_majority),
-        // Release 0.5.0 reports only `Briefing::is_spare`.
-        None => read(metadata).next().map(|is_spare| is_spare == 1),
-    }
+    succession.and_then(Succession::decode).map(|succession| !succession.lacks_majority)
 }
 
 fn write(metadata: &mut MetadataMap, numbers: &str) {

@@ -68,7 +68,7 @@ impl Peers {
         if !link.begin_search(address, since) {
             return;
         }
-        // Every release since 0.4.0 answers this call even while it starts, and only after checking the ids.
+        // A member answers this call even while it starts, and only after checking the ids.
         let request = || self.request(link.member, EntryFateRequest::default());
         let at_url = self.channel_on(link, link.url()).map(PeerClient::new).ok();
         let at_url = at_url.map(|mut client| {
