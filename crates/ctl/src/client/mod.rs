@@ -1,6 +1,7 @@
 //! Extends the crate `quorate-client` for the commands: configures it from the flags, and explains failures.
 //!
 //! - [`cluster`]: [`Client`], which warns of the likely reason when a call fails
+//! - [`setup`]: creates it, together with the output format
 //! - [`clock`]: the monotonic clock
 //! - [`credentials`]: user and password, or token, from the flags
 //! - [`tls`]: TLS settings from the flags
@@ -21,6 +22,7 @@ pub(crate) mod metrics;
 pub(crate) mod pages;
 mod quorum;
 pub(crate) mod range;
+mod setup;
 pub(crate) mod tls;
 pub(crate) mod url;
 mod warnings;
@@ -31,20 +33,4 @@ pub(crate) use quorate_client::raw::{Repeat, Session};
 pub(crate) use self::clock::now;
 pub(crate) use self::cluster::{Client, TURN_PERMISSION};
 pub(crate) use self::credentials::{needs_prompt, with_password};
-use crate::error::Error;
-use crate::flags::GlobalFlags;
-use crate::print::Format;
-
-/// Creates the client and parses the output format. If both fail, the error is the one that etcdctl would report first.
-pub(crate) fn client_and_format(flags: &GlobalFlags) -> Result<(Client, Format), Error> {
-    reader_and_format(flags, false)
-}
-
-/// Like [`client_and_format`]. If `is_local`, the command reads only a member's own state, and needs no majority.
-pub(crate) fn reader_and_format(
-    flags: &GlobalFlags,
-    is_local: bool,
-) -> Result<(Client, Format), Error> {
-    let format = Format::parse(&flags.write_out)?;
-    Ok((if is_local { Client::for_repair(flags) } else { Client::new(flags) }?, format))
-}
+pub(crate) use self::setup::{client_and_format, reader_and_format};

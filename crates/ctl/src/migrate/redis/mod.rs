@@ -26,7 +26,7 @@ use std::io::Write;
 
 use self::fields::FieldTtls;
 use self::resp::{Command, Connection, Location, Reply, command};
-use self::target::{BYTES_MAX, Target};
+use self::target::{BYTES_MAX, Target, adding};
 use super::access;
 use super::args::{MigrateArgs, check_source};
 use crate::error::Error;
@@ -37,9 +37,6 @@ use crate::terminal::progress::StatusLine;
 /// The number of keys that are copied at a time, and the number of elements of a collection that are read at a time.
 const KEYS: &[u8] = b"200";
 const ELEMENTS: &[u8] = b"1000";
-
-/// Maximum number of words in a command. A command is split if it has more words, or is larger than [`BYTES_MAX`].
-const WORDS_MAX: usize = 2000;
 
 /// Maximum number of failed keys that are listed by name.
 pub(super) const FAILURES_SHOWN: usize = 20;
@@ -580,26 +577,4 @@ fn page(reply: Reply) -> (Vec<u8>, Vec<Vec<u8>>) {
     let mut parts = reply.array().into_iter();
     let cursor = parts.next().map_or_else(|| b"0".to_vec(), Reply::bytes);
     (cursor, parts.next().map(Reply::strings).unwrap_or_default())
-}
-
-/// Builds the commands that add `elements` to a key, using as few commands as the size limits allow. The elements come
-/// in groups of `group`, such as a field and its value, and a group is never split between commands.
-fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
-    let mut commands = Vec::new();
-    let mut next = command(start);
-    let mut bytes = 0;
-    for elements in elements.chunks_exact(group) {
-        let size: usize = elements.iter().map(Vec::len).sum();
-        if next.len() > start.len() && (next.len() + group > WORDS_MAX || bytes + size > BYTES_MAX)
-        {
-            commands.push(std::mem::replace(&mut next, command(start)));
-            bytes = 0;
-        }
-        next.extend_from_slice(elements);
-        bytes += size;
-    }
-    if next.len() > start.len() {
-        commands.push(next);
-    }
-    commands
 }

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::resp::{Command, Connection, Reply};
+use super::resp::{Command, Connection, Reply, command};
 use crate::error::Error;
 
 /// A batch is sent once it exceeds this size.
 pub(super) const BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Maximum number of words in a command. A command is split if it has more words, or is larger than [`BYTES_MAX`].
+pub(super) const WORDS_MAX: usize = 2000;
 
 /// A connection with the commands that have not been sent yet.
 pub(super) struct Target {
@@ -56,4 +59,26 @@ impl Target {
         self.flush().await?;
         Ok(std::mem::take(&mut self.failed))
     }
+}
+
+/// Builds the commands that add `elements` to a key, using as few commands as the size limits allow. The elements come
+/// in groups of `group`, such as a field and its value, and a group is never split between commands.
+pub(super) fn adding(start: &[&[u8]], elements: &[Vec<u8>], group: usize) -> Vec<Command> {
+    let mut commands = Vec::new();
+    let mut next = command(start);
+    let mut bytes = 0;
+    for elements in elements.chunks_exact(group) {
+        let size: usize = elements.iter().map(Vec::len).sum();
+        if next.len() > start.len() && (next.len() + group > WORDS_MAX || bytes + size > BYTES_MAX)
+        {
+            commands.push(std::mem::replace(&mut next, command(start)));
+            bytes = 0;
+        }
+        next.extend_from_slice(elements);
+        bytes += size;
+    }
+    if next.len() > start.len() {
+        commands.push(next);
+    }
+    commands
 }

@@ -7,8 +7,9 @@ use futures_util::future::join_all;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::default_target;
 use super::resp::reply;
-use super::{BYTES_MAX, WORDS_MAX, adding, default_target};
+use super::target::{BYTES_MAX, WORDS_MAX, adding};
 use crate::flags::of_words;
 use crate::{Cli, Verb};
 
