@@ -109,7 +109,18 @@ pub(crate) async fn until_raised(dir: &Path) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
-    let archive = folder().join("format-2/redis.gz");
+    check(&folder().join("release-0.2.0/data.gz"), true).await;
+}
+
+/// A development build between 0.2.0 and 0.3.0 wrote this directory, before the meaning of level 2 was final. So its
+/// state opens, but a replay of its whole log gives another one.
+#[tokio::test]
+#[ignore = "slow"]
+async fn users_and_redis_keys_of_an_early_level_2_are_preserved() {
+    check(&folder().join("format-2/redis.gz"), false).await;
+}
+
+async fn check(archive: &Path, adds_member: bool) {
     let text = folder().join("format-2/redis.txt");
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path().join("data");
@@ -119,10 +130,10 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
         fill(&member).await;
         fs::write(&text, answers(&mut login(&member).await).await).unwrap();
         member.kill().await;
-        fs::write(&archive, pack(&dir)).unwrap();
+        fs::write(archive, pack(&dir)).unwrap();
         return;
     }
-    unpack(&archive, &dir);
+    unpack(archive, &dir);
     let expected = fs::read_to_string(text).unwrap();
     let mut member = Server::launch(launch(&dir));
     member.until_ready().await;
@@ -153,6 +164,8 @@ async fn users_and_redis_keys_of_release_0_2_0_are_preserved() {
     assert_eq!(answers(&mut client).await, changed);
     assert_eq!(client.call("scard large").await, ":301");
     assert_eq!(client.call("hpersist hash fields 2 a b").await, ":1 :-1");
-    let added = AddedMember::start(&member, "--user=root:secret", &FLAGS).await;
-    assert_eq!(answers(&mut login(&added.server).await).await, changed);
+    if adds_member {
+        let added = AddedMember::start(&member, "--user=root:secret", &FLAGS).await;
+        assert_eq!(answers(&mut login(&added.server).await).await, changed);
+    }
 }
