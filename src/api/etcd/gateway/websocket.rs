@@ -7,8 +7,12 @@
 //!
 //! Unlike in etcd, cookies are not accepted as tokens, because a browser sends its cookies with requests from any page,
 //! including a malicious page.
+//!
+//! tungstenite encodes and decodes the frames, but the buffers are ours. Its own cannot be charged to the memory
+//! account: they are hidden, grow to whatever length a header announces, and never shrink.
 
 use std::convert::Infallible;
+use std::io::Cursor;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -31,6 +35,8 @@ use quorate_member::time_slice;
 use sha1::{Digest, Sha1};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
+use tungstenite::protocol::frame::{CloseFrame, Frame as WebFrame, FrameHeader};
 
 use super::call::Gateway;
 use super::stream::TextBody;
@@ -43,6 +49,9 @@ const BEARER: &str = "Bearer";
 /// The maximum number of queued messages in each direction. If the queue is full, the sender waits. A message can be
 /// many megabytes long, so with a longer queue, a client that stops reading could tie up a lot of memory.
 const QUEUED_MAX: usize = 1;
+
+/// The maximum payload of a Ping, Pong or Close frame (RFC 6455, 5.5).
+const CONTROL_BYTES_MAX: usize = 125;
 
 /// After a client sends a Close frame, it has this long to read the server's Close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -146,25 +155,31 @@ async fn serve(
         let body = gateway.respond(call).await.into_body();
         let mut body = body.charged(Charge::new(gateway.memory()));
         while let Some(Ok(frame)) = body.frame().await {
-            let Ok(line) = frame.into_data() else { break };
-            if responses.send((Opcode::Text, line)).await.is_err() {
+            let Ok(mut line) = frame.into_data() else { break };
+            line.truncate(line.len() - usize::from(line.ends_with(b"\n")));
+            if responses
+                .send(WebFrame::message(line, OpCode::Data(Data::Text), true))
+                .await
+                .is_err()
+            {
                 break;
             }
         }
+        let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
         // Cannot fail, because the receiver lives until `serve` returns.
-        responses.send((Opcode::Close, Bytes::from_static(&NORMAL_CLOSURE))).await.ok();
+        responses.send(WebFrame::close(Some(close))).await.ok();
         std::future::pending().await
     };
     let read = receive(&mut reader, sender, pongs, bytes_max, &consumer);
     let write = async {
-        while let Some((opcode, payload)) = queue.recv().await {
-            let line = payload.strip_suffix(b"\n").filter(|_| opcode == Opcode::Text);
-            let frame = frame(opcode, line.unwrap_or(&payload[..]));
-            // Free the payload before writing, because a slow client can delay the write indefinitely.
-            drop(payload);
-            let frame = Charge::new(&consumer).attach(frame.into());
-            let sent = writer.write_all(&frame).await;
-            if sent.is_err() || writer.flush().await.is_err() || opcode == Opcode::Close {
+        while let Some(frame) = queue.recv().await {
+            let is_close = frame.header().opcode == OpCode::Control(Control::Close);
+            // This frees the payload before writing, which a slow client can delay indefinitely.
+            let mut encoded = Vec::with_capacity(frame.len());
+            frame.format(&mut encoded).expect("a vector takes all bytes");
+            let encoded = Charge::new(&consumer).attach(encoded.into());
+            let sent = writer.write_all(&encoded).await;
+            if sent.is_err() || writer.flush().await.is_err() || is_close {
                 break;
             }
         }
@@ -179,48 +194,12 @@ async fn serve(
     writer.shutdown().await.ok();
 }
 
-/// Status code 1000, a normal closure.
-const NORMAL_CLOSURE: [u8; 2] = [0x03, 0xe8];
-
-/// The opcode of a frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-enum Opcode {
-    Continuation = 0,
-    Text = 1,
-    Binary = 2,
-    Close = 8,
-    Ping = 9,
-    Pong = 10,
-}
-
-const OPCODES: [Opcode; 6] =
-    [Opcode::Continuation, Opcode::Text, Opcode::Binary, Opcode::Close, Opcode::Ping, Opcode::Pong];
-
-/// Encodes a frame to the client.
-fn frame(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
-    let mut frame = vec![0x80 | opcode as u8];
-    match (u8::try_from(payload.len()), u16::try_from(payload.len())) {
-        (Ok(length @ 0..126), _) => frame.push(length),
-        (_, Ok(length)) => {
-            frame.push(126);
-            frame.extend_from_slice(&length.to_be_bytes());
-        }
-        _ => {
-            frame.push(127);
-            frame.extend_from_slice(&(payload.len() as u64).to_be_bytes());
-        }
-    }
-    frame.extend_from_slice(payload);
-    frame
-}
-
 /// Forwards the client's messages to the call, until the client closes the connection, violates the protocol, or
 /// disconnects.
 async fn receive(
     reader: &mut (impl AsyncRead + Unpin),
     sender: mpsc::Sender<Bytes>,
-    pongs: mpsc::Sender<(Opcode, Bytes)>,
+    pongs: mpsc::Sender<WebFrame>,
     bytes_max: usize,
     consumer: &Consumer,
 ) {
@@ -228,27 +207,28 @@ async fn receive(
     let mut memory = Charge::new(consumer);
     loop {
         while let Some(taken) = take_frame(&mut buffer, bytes_max).transpose() {
-            let is_taken = match taken {
-                Ok((Opcode::Text | Opcode::Binary | Opcode::Continuation, payload, is_last)) => {
+            let Ok((FrameHeader { opcode, is_final, .. }, payload)) = taken else { return };
+            let is_taken = match opcode {
+                OpCode::Data(_) => {
                     // As in etcd, append a line feed to each message. The line feed also terminates a trailing JSON
                     // number. If the call has ended, `send` fails. Discard the message then, but keep the connection
                     // open until the client has received the call's result.
-                    if sender.send(payload).await.is_ok() && is_last {
+                    if sender.send(payload).await.is_ok() && is_final {
                         sender.send("\n".into()).await.ok();
                     }
                     true
                 }
-                Ok((Opcode::Ping, payload, _)) => pongs.send((Opcode::Pong, payload)).await.is_ok(),
-                Ok((Opcode::Pong, ..)) => true,
-                Ok((Opcode::Close, payload, _)) => {
+                OpCode::Control(Control::Ping) => pongs.send(WebFrame::pong(payload)).await.is_ok(),
+                OpCode::Control(Control::Close) => {
                     // Echo the Close frame, or browsers report an error. `serve` ends once the echo is sent.
                     let closed = async {
-                        pongs.send((Opcode::Close, payload)).await.ok();
+                        let header = FrameHeader { opcode, ..FrameHeader::default() };
+                        pongs.send(WebFrame::from_payload(header, payload)).await.ok();
                         std::future::pending::<()>().await
                     };
                     tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_ok()
                 }
-                Err(ProtocolError) => false,
+                OpCode::Control(_) => true,
             };
             if !is_taken {
                 return;
@@ -265,53 +245,44 @@ async fn receive(
 #[derive(Debug, PartialEq, Eq)]
 struct ProtocolError;
 
-/// Removes a complete frame from the start of `buffer`. Returns its opcode, payload, and whether it ends a message.
+/// Removes a complete frame from the start of `buffer`. Returns its header and its unmasked payload.
 fn take_frame(
     buffer: &mut BytesMut,
     bytes_max: usize,
-) -> Result<Option<(Opcode, Bytes, bool)>, ProtocolError> {
-    let &[first, second, ref rest @ ..] = &buffer[..] else { return Ok(None) };
-    let opcode =
-        OPCODES.into_iter().find(|opcode| *opcode as u8 == first & 0x0f).ok_or(ProtocolError)?;
-    let (length, length_bytes) = match second & 0x7f {
-        126 => (rest.first_chunk().map(|length| u64::from(u16::from_be_bytes(*length))), 2),
-        127 => (rest.first_chunk().map(|length| u64::from_be_bytes(*length)), 8),
-        length => (Some(u64::from(length)), 0),
-    };
-    // Reject reserved bits and unmasked frames. Clients must mask their frames, so that proxies cannot mistake the
-    // contents for HTTP.
-    if first & 0x70 != 0 || second & 0x80 == 0 {
+) -> Result<Option<(FrameHeader, Bytes)>, ProtocolError> {
+    let mut cursor = Cursor::new(&buffer[..]);
+    let parsed = FrameHeader::parse(&mut cursor).map_err(|_| ProtocolError)?;
+    let Some((header, length)) = parsed else { return Ok(None) };
+    let header_bytes = cursor.position() as usize;
+    // Clients must mask their frames, so that proxies cannot mistake the contents for HTTP.
+    let mask = header.mask.ok_or(ProtocolError)?;
+    let is_control = matches!(header.opcode, OpCode::Control(_));
+    let bytes_max = if is_control { CONTROL_BYTES_MAX } else { bytes_max };
+    if header.rsv1 || header.rsv2 || header.rsv3 || length > bytes_max as u64 {
         return Err(ProtocolError);
     }
-    let Some(length) = length else { return Ok(None) };
-    let length = usize::try_from(length).ok().filter(|length| *length <= bytes_max);
-    let length = length.ok_or(ProtocolError)?;
-    let head = 2 + length_bytes;
-    let Some(mask) = buffer.get(head..head + 4).and_then(<[u8]>::first_chunk::<4>).copied() else {
-        return Ok(None);
-    };
-    if buffer.len() < head + 4 + length {
+    if ((buffer.len() - header_bytes) as u64) < length {
         return Ok(None);
     }
-    buffer.advance(head + 4);
-    let mut payload = buffer.split_to(length);
+    buffer.advance(header_bytes);
+    let mut payload = buffer.split_to(length as usize);
     payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
-    Ok(Some((opcode, payload.freeze(), first & 0x80 != 0)))
+    Ok(Some((header, payload.freeze())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Encodes a frame like a client.
+    const TEXT: u8 = 0x81;
+    const PING: u8 = 0x89;
+
+    /// Encodes a frame like a client, with `first` as its first byte.
     fn masked(first: u8, payload: &[u8]) -> Vec<u8> {
-        let mut frame = frame(Opcode::Text, payload);
+        let header = FrameHeader { mask: Some([1, 2, 3, 4]), ..FrameHeader::default() };
+        let mut frame = Vec::new();
+        WebFrame::from_payload(header, payload.to_vec().into()).format(&mut frame).unwrap();
         frame[0] = first;
-        frame[1] |= 0x80;
-        let head = frame.len() - payload.len();
-        frame.splice(head..head, [1, 2, 3, 4]);
-        let mask = [1, 2, 3, 4].iter().cycle();
-        frame[head + 4..].iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
         frame
     }
 
@@ -319,27 +290,22 @@ mod tests {
     fn decodes_frames_of_all_lengths() {
         for length in [0, 1, 125, 126, 65_535, 65_536] {
             let payload = vec![7; length];
-            let sent = masked(0x81, &payload);
+            let sent = masked(TEXT, &payload);
             let mut buffer = BytesMut::from(&sent[..sent.len() - 1]);
             assert_eq!(take_frame(&mut buffer, usize::MAX), Ok(None));
             buffer.extend_from_slice(&sent[sent.len() - 1..]);
-            let taken = take_frame(&mut buffer, usize::MAX);
-            assert_eq!(taken, Ok(Some((Opcode::Text, payload.into(), true))), "{length}");
-            assert!(buffer.is_empty());
+            let (header, taken) = take_frame(&mut buffer, usize::MAX).unwrap().unwrap();
+            assert!(header.is_final && taken == payload && buffer.is_empty(), "{length}");
         }
     }
 
     #[test]
     fn detects_protocol_violations() {
-        let unmasked = frame(Opcode::Text, b"a");
-        for broken in
-            [&unmasked[..], &masked(0xc1, b""), &masked(0x83, b""), &masked(0x81, &[0; 9])]
-        {
-            assert_eq!(
-                take_frame(&mut BytesMut::from(broken), 8),
-                Err(ProtocolError),
-                "{broken:?}"
-            );
+        let unmasked = vec![TEXT, 1, b'a'];
+        let too_long = [masked(TEXT, &[0; 201]), masked(PING, &[0; 126])];
+        for broken in [unmasked, masked(0xc1, b""), masked(0x83, b"")].iter().chain(&too_long) {
+            let taken = take_frame(&mut BytesMut::from(&broken[..]), 200);
+            assert_eq!(taken, Err(ProtocolError), "{broken:?}");
         }
     }
 }
