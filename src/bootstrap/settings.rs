@@ -108,7 +108,7 @@ pub(super) fn own_urls(config: &Config) -> Vec<Url> {
 /// Whether `node` has the host and the port of one of `urls`.
 fn is_at(node: &MemberNode, urls: &[Url]) -> bool {
     let mut stored = node.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
-    stored.any(|stored| urls.iter().any(|url| url.host_port() == stored.host_port()))
+    stored.any(|stored| urls.iter().any(|url| url.has_address_of(&stored)))
 }
 
 fn stored_urls(members: &BTreeMap<u64, MemberNode>) -> impl Iterator<Item = &str> {
@@ -125,13 +125,15 @@ pub(super) fn warn_of_differences(
     if !config.has_explicit_identity || members.is_empty() {
         return;
     }
-    let listed: BTreeSet<&str> = config.initial_cluster.all_urls().map(Url::as_str).collect();
+    let listed: Vec<&str> = config.initial_cluster.all_urls().map(Url::as_str).collect();
+    // A final dot does not make another URL.
+    let has = |urls: &[&str], url: &str| {
+        urls.iter().any(|it| it.replace(".:", ":") == url.replace(".:", ":"))
+    };
     let stored: Vec<&str> = stored_urls(members).collect();
     let mut of_voters =
         voters.iter().filter_map(|id| members.get(id)).flat_map(|node| &node.peer_urls);
-    if of_voters.all(|url| listed.contains(url.as_str()))
-        && listed.iter().all(|url| stored.contains(url))
-    {
+    if of_voters.all(|url| has(&listed, url)) && listed.iter().all(|url| has(&stored, url)) {
         return;
     }
     tracing::warn!(

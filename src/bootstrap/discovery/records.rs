@@ -103,13 +103,16 @@ fn name_members(
     let mut nameless = 0;
     let mut last_error = String::new();
     for Service { host, port, .. } in found {
+        let absolute = format!("{host}:{port}");
+        // As in etcd, the URL has no final dot. Member ids depend on that.
         let host = host.trim_end_matches('.');
         // The target "." means that the domain does not offer the service.
         if host.is_empty() {
             last_error = "the service is not available".to_owned();
             continue;
         }
-        let at = resolve(&format!("{host}:{port}")).ok();
+        // The C library finds a name in /etc/hosts only without the dot.
+        let at = resolve(&absolute).or_else(|_| resolve(&format!("{host}:{port}"))).ok();
         let url = format!("{scheme}://{host}:{port}");
         let name = match own.iter().find(|(own, _)| Some(*own) == at) {
             Some((_, expected)) if *expected != scheme => {
@@ -137,15 +140,16 @@ fn address(host_port: &str) -> io::Result<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
-    use std::thread;
 
     use super::*;
 
-    /// A DNS server that finds nothing for `etcd-server-ssl`, and two members for `etcd-server`.
+    /// A DNS server that finds nothing for `etcd-server-ssl`, and two members for `etcd-server`. It runs until the
+    /// process exits.
     fn serve(socket: &UdpSocket) {
-        for has_services in [false, true] {
+        loop {
             let mut question = [0; 512];
             let (length, from) = socket.recv_from(&mut question).unwrap();
+            let has_services = !question.windows(4).any(|text| text == b"-ssl");
             let mut response = question[..length].to_vec();
             response[2] |= 0x80;
             if has_services {
@@ -170,10 +174,8 @@ mod tests {
         let config = config.unwrap().config;
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let resolver = Resolver::at(socket.local_addr().unwrap());
-        thread::scope(|scope| {
-            scope.spawn(|| serve(&socket));
-            look_up(SrvRecords { resolver, ..SrvRecords::of(&config).unwrap() })
-        })
+        tasks::spawn_thread("name-server", move || serve(&socket));
+        look_up(SrvRecords { resolver, ..SrvRecords::of(&config).unwrap() })
     }
 
     fn cluster(flags: &str) -> Result<InitialCluster, ConfigError> {
@@ -198,6 +200,18 @@ mod tests {
             ["a.", "b.", "."].map(|host| Service { priority: 0, port: 1, host: host.into() });
         let members = name_members(&found, Scheme::Http, &[(own, Scheme::Http)], "own", resolve);
         assert_eq!(members.unwrap(), ["own=http://a:1", "0=http://b:1"]);
+    }
+
+    #[test]
+    fn target_is_resolved_without_search_domains() {
+        let address = |host| SocketAddr::from(([127, 0, 0, host], 1));
+        let resolve = |at: &str| Ok(address(if at == "a.:1" { 1 } else { 2 }));
+        let found = [Service { priority: 0, port: 1, host: "a.".into() }];
+        let own = [(address(1), Scheme::Http)];
+        assert_eq!(
+            name_members(&found, Scheme::Http, &own, "own", resolve).unwrap(),
+            ["own=http://a:1"]
+        );
     }
 
     #[test]

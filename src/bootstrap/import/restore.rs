@@ -165,7 +165,7 @@ fn check_schemes(restored: &[Url], config: &Config) -> Result<(), String> {
     // A proxy may add TLS in front of the member. So `https://` is wrong only if the member advertises the same address
     // without TLS.
     let is_wrong = |url: &Url| {
-        let mut own = advertised.iter().filter(|it| it.host_port() == url.host_port()).peekable();
+        let mut own = advertised.iter().filter(|it| it.has_address_of(url)).peekable();
         listened.iter().all(|it| it.is_secure() != url.is_secure())
             && (!url.is_secure() || (own.peek().is_some() && own.all(|it| !it.is_secure())))
     };

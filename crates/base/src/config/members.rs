@@ -138,7 +138,7 @@ pub(super) fn fill(
     if !values.is_given("name") {
         values.set_default("data-dir", "default.etcd")?;
     }
-    values.set_default("name", &own)?;
+    values.set_default("name", name_of(&own))?;
     // No other machine can be a member if this one is listed under a loopback address.
     let peer_address = if url::is_loopback(&own) { &own } else { "0.0.0.0" };
     values.set_default("listen-client-urls", &clients.url("0.0.0.0"))?;
@@ -152,7 +152,8 @@ pub(super) fn fill(
     if other_lists.iter().all(|flag| values.text(flag).is_empty()) {
         let name = values.text("name");
         let others = list.hosts.iter().filter(|host| Some(*host) != listed.as_ref());
-        let mut pairs = Vec::from_iter(others.map(|host| format!("{host}={}", peers.url(host))));
+        let mut pairs =
+            Vec::from_iter(others.map(|host| format!("{}={}", name_of(host), peers.url(host))));
         pairs.extend(
             values.urls("initial-advertise-peer-urls").iter().map(|url| format!("{name}={url}")),
         );
@@ -175,6 +176,11 @@ pub(super) fn has_self_repair(values: &Values) -> bool {
         return values.bool("quorate-self-repair");
     }
     values.is_explicit("quorate-members")
+}
+
+/// The default name of the member at `host`. Only its URLs need a final dot.
+fn name_of(host: &str) -> &str {
+    host.trim_end_matches('.')
 }
 
 /// The host that explicit settings name as this member.
@@ -236,6 +242,17 @@ mod tests {
         let image = [("QUORATE_DEFAULT_FLAGS", "--advertise-client-urls=http://localhost:2379")];
         let flags = flags.split(' ').chain(["--quorate-trusted-network"]);
         Config::for_machine(&Named(host_name), flags, image, no_file).unwrap()
+    }
+
+    /// Regression: the dot was dropped, so that members dialled the hosts of a search domain.
+    #[test]
+    fn absolute_names_stay_absolute_in_urls() {
+        let config = parse("m2", "--quorate-members=m1.q.test.,m2.q.test.").config;
+        assert_eq!(config.name, "m2.q.test");
+        let cluster = "m1.q.test=http://m1.q.test.:2380,m2.q.test=http://m2.q.test.:2380";
+        assert_eq!(config.initial_cluster.to_string(), cluster);
+        let relative = Url::parse("http://m2.q.test:2380").unwrap();
+        assert!(config.initial_advertise_peer_urls[0].has_address_of(&relative));
     }
 
     #[test]

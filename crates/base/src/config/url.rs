@@ -170,6 +170,11 @@ impl Url {
         if found.is_empty() { Err("the name has no address".to_owned()) } else { Ok(found) }
     }
 
+    /// Whether both URLs have the same host and port, apart from case and a final dot.
+    pub fn has_address_of(&self, other: &Url) -> bool {
+        self.port == other.port && quorate_dial::hosts::is_equal(&self.host, &other.host)
+    }
+
     /// Whether only this machine can reach the URL.
     pub fn is_local(&self) -> bool {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs) || is_loopback(&self.host)

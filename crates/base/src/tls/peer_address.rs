@@ -29,11 +29,14 @@ pub async fn verify_address(holder: &CertificateInfo, address: IpAddr) -> Result
 fn is_host(names: &[String], address: IpAddr) -> bool {
     let (wild, plain): (Vec<&String>, Vec<&String>) =
         names.iter().partition(|name| name.starts_with("*."));
-    let leads_here = |name: &&String| {
-        let mut found = (name.as_str(), 0).to_socket_addrs().into_iter().flatten();
+    let leads_here = |name: &str| {
+        let mut found = (name, 0).to_socket_addrs().into_iter().flatten();
         found.any(|at| at.ip().to_canonical() == address)
     };
-    if plain.iter().any(leads_here) {
+    // A certificate cannot say that a name is absolute, and a search domain may have the same name.
+    let mut absolute =
+        plain.iter().filter(|name| name.contains('.')).map(|name| format!("{name}."));
+    if plain.iter().any(|name| leads_here(name)) || absolute.any(|name| leads_here(&name)) {
         return true;
     }
     // The system's resolver reads this file as bytes, so its comments may have any encoding.

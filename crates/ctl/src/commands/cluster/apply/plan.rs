@@ -230,7 +230,7 @@ fn member_at<'m>(
             urls.chain(name).any(|it| is_match(&it, &host.name))
         }))
     };
-    let equal = named(str::eq_ignore_ascii_case);
+    let equal = named(hosts::is_equal);
     let matches = if equal.is_empty() { named(hosts::is_same) } else { equal };
     match (reported, &matches[..]) {
         (Some(member), _) | (None, &[member]) => Ok(Some(member)),
@@ -264,7 +264,7 @@ fn new_voter(host: &Host) -> Result<NewVoter, Obstacle> {
         )));
     }
     let peer_urls = own_entry(waiting).peer_ur_ls;
-    if !waiting.is_listed && peer_urls.iter().any(|url| host_of(url) != *name) {
+    if !waiting.is_listed && peer_urls.iter().any(|url| !hosts::is_equal(&host_of(url), name)) {
         let guess = peer_urls.join(",");
         return Err(Obstacle::Temporary(format!(
             "{name} is missing from its own --quorate-members, and would advertise {guess}. Add it to that list"
