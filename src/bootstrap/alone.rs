@@ -18,7 +18,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use http::{Request, Response, StatusCode};
 use quorate_base::config::{Config, Url};
 use quorate_base::identity::{ClusterId, MemberId};
 use quorate_base::limits;
@@ -29,7 +31,6 @@ use quorate_raft::{NodeOptions, Timeouts, newest_membership};
 use quorate_tasks::clock;
 use rustls::ClientConfig;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 
 use super::files::{OpenedFiles, has_had_other_members};
@@ -40,9 +41,6 @@ const CALL_ELECTION_TIMEOUTS: u32 = 3;
 /// How many heartbeat intervals a member without any data waits for a call. Every new cluster of one pays for this wait,
 /// so it only suffices if the other members are connected, which includes the usual case that they have a leader.
 const FOUNDER_HEARTBEATS: u32 = 2;
-
-/// The rest of a longer response is ignored, so that its sender counts as silent.
-const PAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// How long a member waits for a call if its files have never been used. That is long enough for the other members, if
 /// there are any, to elect a leader.
@@ -190,7 +188,7 @@ impl ListedMembers {
 
     /// The one of `urls` that is this member's. As in etcd, a host name and its address are equivalent.
     async fn find_own<'u>(&self, urls: &'u [Url]) -> Option<&'u Url> {
-        let is_own = |url: &&Url| self.own.iter().any(|own| own.host_port() == url.host_port());
+        let is_own = |url: &&Url| self.own.iter().any(|own| own.has_address_of(url));
         if let Some(url) = urls.iter().find(is_own) {
             return Some(url);
         }
@@ -228,12 +226,7 @@ impl ListedMembers {
         match (url.is_secure(), &self.tls) {
             (false, _) => Ok(Socket::Plain(stream)),
             (true, None) => Err(io::Error::other("this member has no TLS flags for its peers")),
-            (true, Some(tls)) => {
-                // Offer no HTTP/2, over which the page is not served.
-                let mut config = ClientConfig::clone(&tls.get());
-                config.alpn_protocols.clear();
-                tls::connect(Arc::new(config), &url.host_port(), stream).await
-            }
+            (true, Some(tls)) => tls::connect_http1(&tls.get(), &url.host_port(), stream).await,
         }
     }
 
@@ -242,20 +235,9 @@ impl ListedMembers {
         let at = url.host_port();
         let lookup = async { Ok(lookup_host(&at).await?.collect()) };
         let connect = |address| self.connect(url, address);
-        let mut socket = Destination::new(at.clone()).dial(self.timeout, lookup, connect).await?;
-        // With HTTP/1.0, the response is not chunked.
-        socket.write_all(format!("GET /members HTTP/1.0\r\nHost: {at}\r\n\r\n").as_bytes()).await?;
-        socket.flush().await?;
-        let mut response = Vec::new();
-        let mut socket = socket.take(PAGE_BYTES_MAX);
-        loop {
-            let is_closed = socket.read_buf(&mut response).await? == 0;
-            // Do not wait for the end of the connection, which etcd delays by five seconds.
-            let listing = Listing::parse(&response);
-            if listing.is_ok() || is_closed {
-                return listing;
-            }
-        }
+        let socket = Destination::new(at.clone()).dial(self.timeout, lookup, connect).await?;
+        let page = quorate_http1::send(socket, &at, Request::get("/members"), Bytes::new()).await?;
+        Listing::parse(&page)
     }
 }
 
@@ -267,22 +249,21 @@ async fn is_former_member(shrunk: Option<&Peers>, url: &Url, cluster_id: Cluster
 
 impl Listing {
     /// Parses an HTTP response. Returns `None` if its sender is starting.
-    fn parse(response: &[u8]) -> io::Result<Option<Listing>> {
+    fn parse(response: &Response<Bytes>) -> io::Result<Option<Listing>> {
         #[derive(Deserialize)]
         struct Member {
             #[serde(rename = "peerURLs")]
             peer_urls: Vec<String>,
         }
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "it sends no list of members");
-        let response = str::from_utf8(response).map_err(|_| invalid())?;
-        let (head, body) = response.split_once("\r\n\r\n").ok_or_else(invalid)?;
-        if head.split(' ').nth(1) == Some("503") {
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
             return Ok(None);
         }
-        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-        let header = headers.find(|(name, _)| name.eq_ignore_ascii_case("x-etcd-cluster-id"));
-        let cluster_id = header.and_then(|(_, id)| id.trim().parse().ok()).ok_or_else(invalid)?;
-        let members: Vec<Member> = serde_json::from_str(body).map_err(|_| invalid())?;
+        let header = response.headers().get("x-etcd-cluster-id");
+        let cluster_id =
+            header.and_then(|id| id.to_str().ok()?.parse().ok()).ok_or_else(invalid)?;
+        let members: Vec<Member> =
+            serde_json::from_slice(response.body()).map_err(|_| invalid())?;
         let urls = members.iter().flat_map(|member| &member.peer_urls);
         let peer_urls = urls.filter_map(|url| Url::parse(url).ok()).collect();
         Ok(Some(Listing { cluster_id, peer_urls }))
@@ -295,13 +276,16 @@ mod tests {
 
     #[test]
     fn only_a_complete_page_is_a_listing() {
-        let page = "HTTP/1.0 200 OK\r\nX-Etcd-Cluster-Id: c1\r\n\r\n[{\"id\":1,\"peerURLs\":[\"http://a:1\"]}]";
+        let parse = |status: u16, header: &str, body: &'static str| {
+            let response = Response::builder().status(status).header(header, "c1");
+            Listing::parse(&response.body(body.into()).unwrap())
+        };
+        let page = r#"[{"id":1,"peerURLs":["http://a:1"]}]"#;
         let peer_urls = vec![Url::parse("http://a:1").unwrap()];
         let listing = Listing { cluster_id: ClusterId(0xc1), peer_urls };
-        assert_eq!(Listing::parse(page.as_bytes()).unwrap(), Some(listing));
-        assert_eq!(Listing::parse(b"HTTP/1.0 503 Service Unavailable\r\n\r\n").unwrap(), None);
-        for other in ["", "HTTP/1.0 404 Not Found\r\n\r\n[]", &page[..page.len() - 1]] {
-            assert!(Listing::parse(other.as_bytes()).is_err(), "{other}");
-        }
+        assert_eq!(parse(200, "X-Etcd-Cluster-Id", page).unwrap(), Some(listing));
+        assert_eq!(parse(503, "Other", "").unwrap(), None);
+        assert!(parse(404, "Other", "[]").is_err());
+        assert!(parse(200, "X-Etcd-Cluster-Id", &page[..page.len() - 1]).is_err());
     }
 }

@@ -11,6 +11,7 @@ const IMPURE_PACKAGES: &[&str] = &[
     "crates/space/",   // free disk space
     "crates/dial/",    // network connections
     "crates/dns-srv/", // network requests
+    "crates/http1/",   // network requests
     "crates/os/",      // system calls
     "crates/proto/",   // message types with gRPC clients
     "crates/storage/", // threads and files

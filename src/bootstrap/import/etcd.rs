@@ -5,18 +5,23 @@
 //! can start with data of its own; see [`super::takeover`].
 
 use std::error::Error;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::Request;
 use quorate_base::config::Config;
 use quorate_base::data_dir::names::{MEMBER, SNAP, WAL};
 use quorate_base::data_dir::{Contents, etcd_database};
 use quorate_base::identity::{ClusterId, Identity, MemberId};
-use quorate_base::tls::{self, Tls};
+use quorate_base::tls::{self, Socket, Tls};
 use quorate_etcd_files::log::Log;
 use quorate_raft::BaseSnapshot;
+use quorate_tasks as tasks;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::data::{Cleanup, DataImport};
 use super::error::DataImportError;
@@ -178,36 +183,24 @@ fn wait_until_stopped(urls: Vec<&str>, tls: &Tls) {
 fn running_etcd(url: &str, tls: &Tls) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let address = rest.trim_end_matches('/');
-    address.to_socket_addrs().ok()?.find_map(|at| {
-        let result = TcpStream::connect_timeout(&at, ETCD_TIMEOUT).and_then(|stream| {
-            stream.set_read_timeout(Some(ETCD_TIMEOUT))?;
-            match (scheme, &tls.calls) {
-                ("https", Some(calls)) => {
-                    request_health(tls::connect_blocking(&calls.get(), address, stream)?, address)
-                }
-                ("https", None) => {
-                    let reason = "this member has no TLS flags for its peers";
-                    Err(io::Error::new(io::ErrorKind::InvalidData, reason))
-                }
-                _ => request_health(stream, address),
-            }
-        });
-        match result {
-            Ok(response) => {
-                let is_healthy = response.windows(HEALTHY.len()).any(|text| text == HEALTHY);
-                is_healthy.then(|| "it responds".to_owned())
-            }
-            // Count a timeout as running: the process may be suspended, and continue later.
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                Some("it accepts connections".to_owned())
-            }
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return Some(format!("it cannot be asked: {error}")),
+    };
+    let ask = async |at: SocketAddr| {
+        let stream = timeout(ETCD_TIMEOUT, TcpStream::connect(at)).await.ok()?.ok()?;
+        match timeout(ETCD_TIMEOUT, is_etcd(stream, scheme, address, tls)).await {
+            Ok(Ok(is_etcd)) => is_etcd.then(|| "it responds".to_owned()),
             // Count a TLS failure as running: the certificates of one side may be wrong.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 Some(format!("TLS failed: {error}"))
             }
-            Err(_) => None,
+            Ok(Err(_)) => None,
+            // Count a timeout as running: the process may be suspended, and continue later.
+            Err(_) => Some("it accepts connections".to_owned()),
         }
-    })
+    };
+    address.to_socket_addrs().ok()?.find_map(|at| tasks::block_on(&runtime, ask(at)))
 }
 
 /// Part of the response of a running etcd.
@@ -215,19 +208,23 @@ const HEALTHY: &[u8] = br#""OK":true"#;
 
 /// Requests the page that etcd's members use as a health check. Quorate does not serve that page, so a response
 /// identifies an etcd. `/version` would not do, because Quorate answers it just like etcd.
-fn request_health(mut stream: impl Read + Write, address: &str) -> io::Result<Vec<u8>> {
-    let request =
-        format!("GET /raft/probing HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    // Send the request in a single write: an etcd that refuses the certificate closes the connection, so a second write
-    // would fail before the TLS alert is read.
-    stream.write_all(request.as_bytes())?;
-    let mut response = Vec::new();
-    stream.take(4096).read_to_end(&mut response)?;
-    Ok(response)
+async fn is_etcd(stream: TcpStream, scheme: &str, address: &str, tls: &Tls) -> io::Result<bool> {
+    let socket = match (scheme, &tls.calls) {
+        ("https", Some(calls)) => tls::connect_http1(&calls.get(), address, stream).await?,
+        ("https", None) => {
+            let reason = "this member has no TLS flags for its peers";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        _ => Socket::Plain(stream),
+    };
+    let request = Request::get("/raft/probing");
+    let page = quorate_http1::send(socket, address, request, Bytes::new()).await?;
+    Ok(memchr::memmem::find(page.body(), HEALTHY).is_some())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::sync::Arc;
 

@@ -69,8 +69,7 @@ fn call_ignoring(port: u16, operation: &str, parameters: &Value, expected: &str)
 }
 
 fn call(port: u16, operation: &str, parameters: &Value) -> io::Result<()> {
-    let headers = format!(
-        "Content-Type: application/x-amz-json-1.0\r\nX-Amz-Target: DynamoDB_20120810.{operation}\r\n"
-    );
+    let target = format!("DynamoDB_20120810.{operation}");
+    let headers = [("content-type", "application/x-amz-json-1.0"), ("x-amz-target", &target)];
     http::post(port, "/", &headers, parameters).map(drop)
 }

@@ -103,5 +103,5 @@ fn put(port: u16, key: &str, value: &str, lease: i64) -> io::Result<()> {
 }
 
 fn call(port: u16, method: &str, request: &Value) -> io::Result<Value> {
-    http::post(port, &format!("/v3/{method}"), "", request)
+    http::post(port, &format!("/v3/{method}"), &[], request)
 }

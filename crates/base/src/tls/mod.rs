@@ -51,7 +51,7 @@ pub use peer_address::verify_address;
 pub use quorate_tls::{CertificateInfo, revoked};
 pub use reloadable::Reloadable;
 pub use socket::{
-    DetachedSocket, Established, READ_BYTES, Socket, TlsConnection, connect, connect_blocking,
+    DetachedSocket, Established, READ_BYTES, Socket, TlsConnection, connect, connect_http1,
 };
 
 use quorate_tasks as tasks;

@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use quorate_tls::CertificateInfo;
 use quorate_tls::readable;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
+use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -177,19 +177,18 @@ pub async fn connect(config: Arc<ClientConfig>, at: &str, stream: TcpStream) -> 
     Ok(Socket::Tls(Box::new(tls)))
 }
 
-/// Like [`connect`], but blocking and for HTTP/1.1. The handshake takes place with the first write.
+/// Like [`connect`], but does not offer HTTP/2, over which members serve no pages to each other.
 ///
 /// # Errors
-/// If the host name is invalid.
-pub fn connect_blocking(
+/// If the handshake fails.
+pub async fn connect_http1(
     config: &ClientConfig,
     at: &str,
-    stream: StdStream,
-) -> io::Result<StreamOwned<ClientConnection, StdStream>> {
+    stream: TcpStream,
+) -> io::Result<Socket> {
     let mut config = config.clone();
     config.alpn_protocols.clear();
-    let client = ClientConnection::new(Arc::new(config), server_name(at)?);
-    Ok(StreamOwned::new(client.map_err(io::Error::other)?, stream))
+    connect(Arc::new(config), at, stream).await
 }
 
 /// The host of `host:port`, which must be in the server's certificate.

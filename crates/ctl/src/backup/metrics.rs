@@ -3,12 +3,17 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io};
 
 use futures_util::{StreamExt, stream};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use http::header::CONTENT_TYPE;
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
@@ -26,7 +31,7 @@ const READY_SECONDS_MAX: u64 = 300;
 /// The maximum number of open connections. Further ones wait, so that clients cannot use up the file descriptors of the
 /// backup.
 const CONNECTIONS_MAX: usize = 32;
-const REQUEST_BYTES_MAX: u64 = 16 * 1024;
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -151,24 +156,21 @@ pub(crate) async fn serve(listener: Option<TcpListener>, metrics: &Cell<Metrics>
 }
 
 /// Responds to one request, and closes the connection.
-async fn respond(mut socket: TcpStream, metrics: &Cell<Metrics>) -> io::Result<()> {
-    let mut lines = BufReader::new((&mut socket).take(REQUEST_BYTES_MAX)).lines();
-    let request = lines.next_line().await?.unwrap_or_default();
-    // Read the headers, because closing a socket with unread data resets the connection.
-    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let path = request.strip_prefix("GET ").and_then(|rest| rest.split([' ', '?']).next());
-    let (status, body) = match path.unwrap_or_default() {
-        "/metrics" => ("200 OK", metrics.get().text()),
-        "/readyz" if !metrics.get().is_ready() => {
-            ("503 Service Unavailable", "the backup is not current\n".to_owned())
-        }
-        "/readyz" | "/livez" => ("200 OK", "ok\n".to_owned()),
-        _ => ("404 Not Found", String::new()),
+async fn respond(socket: TcpStream, metrics: &Cell<Metrics>) -> hyper::Result<()> {
+    let page = |request: Request<Incoming>| {
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let (status, body) = match request.uri().path() {
+            "/metrics" if is_read => (StatusCode::OK, metrics.get().text()),
+            "/readyz" if is_read && !metrics.get().is_ready() => {
+                (StatusCode::SERVICE_UNAVAILABLE, "the backup is not current\n".to_owned())
+            }
+            "/readyz" | "/livez" if is_read => (StatusCode::OK, "ok\n".to_owned()),
+            _ => (StatusCode::NOT_FOUND, String::new()),
+        };
+        let response = Response::builder().status(status);
+        std::future::ready(response.header(CONTENT_TYPE, "text/plain; version=0.0.4").body(body))
     };
-    let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
-        body.len()
-    );
-    socket.write_all(response.as_bytes()).await
+    let mut server = http1::Builder::new();
+    server.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES_MAX);
+    server.serve_connection(TokioIo::new(socket), service_fn(page)).await
 }

@@ -4,11 +4,12 @@
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use http::{Request, Response, StatusCode, header};
 use quorate_client::ClusterId;
 use quorate_client::raw::Dialer;
 use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::error::NO_LEADER;
@@ -19,9 +20,6 @@ pub(crate) const INFO: &str = "quorate_member_info";
 /// The timeout for reading a member's page. Slower members are left out. One that has restarted without a majority
 /// delays each connection by 300 ms.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(800);
-
-/// Maximum size of an HTTP response in bytes; the rest is cut off.
-const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Problems of a member's health, in the server's words.
 pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
@@ -216,50 +214,24 @@ pub(crate) async fn read_page_as(
     token: Option<&str>,
 ) -> io::Result<String> {
     let page = get_as(dialer, path, token).await?;
-    match page.code() {
-        Some(200) => Ok(page.body),
-        _ => Err(io::Error::other(format!("{path} returned {:?}", page.status_line))),
-    }
-}
-
-/// An HTTP response.
-pub(crate) struct Page {
-    status_line: String,
-    pub(crate) body: String,
-}
-
-impl Page {
-    /// The status code; `None` if the server does not speak HTTP.
-    pub(crate) fn code(&self) -> Option<u16> {
-        self.status_line.split(' ').nth(1)?.parse().ok()
+    match page.status() {
+        StatusCode::OK => String::from_utf8(page.into_body().into()).map_err(io::Error::other),
+        status => Err(io::Error::other(format!("{path} returned {status}"))),
     }
 }
 
 /// Like [`read_page`], but accepts any status.
-pub(crate) async fn get(dialer: &Dialer, path: &str) -> io::Result<Page> {
+pub(crate) async fn get(dialer: &Dialer, path: &str) -> io::Result<Response<Bytes>> {
     get_as(dialer, path, None).await
 }
 
-async fn get_as(dialer: &Dialer, path: &str, token: Option<&str>) -> io::Result<Page> {
-    let mut socket = dialer.connect(Some(b"http/1.1")).await?;
-    // Use HTTP/1.0, whose responses are never chunked and end with the connection.
-    let host = dialer.address().authority();
-    let login = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
-    let request =
-        format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n{login}Connection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    let read = (&mut socket).take(PAGE_BYTES_MAX).read_to_end(&mut answer).await;
-    // Some servers close TLS connections without `close_notify`, which is fine after a complete response.
-    if let Err(error) = read
-        && error.kind() != io::ErrorKind::UnexpectedEof
-    {
-        return Err(error);
+async fn get_as(dialer: &Dialer, path: &str, token: Option<&str>) -> io::Result<Response<Bytes>> {
+    let socket = dialer.connect(Some(b"http/1.1")).await?;
+    let mut request = Request::get(path);
+    if let Some(token) = token {
+        request = request.header(header::AUTHORIZATION, token);
     }
-    let answer = String::from_utf8(answer).map_err(io::Error::other)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    let status_line = head.lines().next().unwrap_or_default().to_owned();
-    Ok(Page { status_line, body: body.to_owned() })
+    quorate_http1::send(socket, &dialer.address().authority(), request, Bytes::new()).await
 }
 
 /// Reads the pages of several members, omitting pages that do not arrive in time.

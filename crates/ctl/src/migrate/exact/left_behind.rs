@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::cluster::Cluster;
 use super::sides::{NEW_COPY, Sides};
-use crate::client::metrics::{self, Page};
+use crate::client::metrics;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::go;
@@ -109,9 +109,9 @@ pub(super) async fn v2_keys(
     Ok(None)
 }
 
-fn v2_keys_in(page: &Page) -> Option<String> {
-    let listing: Value = serde_json::from_str(&page.body).ok()?;
-    if page.code() == Some(401) && listing["errorCode"].is_number() {
+fn v2_keys_in(page: &http::Response<bytes::Bytes>) -> Option<String> {
+    let listing: Value = serde_json::from_slice(page.body()).ok()?;
+    if page.status() == http::StatusCode::UNAUTHORIZED && listing["errorCode"].is_number() {
         return Some("any keys of API v2, which is enabled and has users of its own".to_owned());
     }
     let nodes = listing["node"]["nodes"].as_array().filter(|nodes| !nodes.is_empty())?;
