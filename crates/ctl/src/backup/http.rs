@@ -1,34 +1,59 @@
-//! The HTTP client for `object_store`: HTTP/1.1 through hyper, over the connections of `quorate-client`.
+//! The HTTP client for `object_store`: reqwest with our TLS, without proxies or redirects.
+//!
+//! `object_store`'s own adapter for reqwest hides the progress of an upload, so it could only limit whole requests.
+//!
+//! **Invariant:** a request times out only if no bytes move.
 
-use std::io;
+use std::convert::Infallible;
+use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, iter};
 
-use http::header::{HOST, HeaderValue};
-use http::{Uri, uri};
-use http_body_util::BodyExt;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use futures_util::stream;
+use http::header::CONTENT_LENGTH;
+use http::{Method, StatusCode};
+use http_body_util::{BodyExt, Limited, StreamBody};
+use hyper::body::Frame;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use parking_lot::Mutex;
 use quorate_client::Tls;
-use quorate_client::raw::{Address, Dialer};
-use rustls::ClientConfig;
-use tokio::time::timeout;
+use reqwest::{Body, Client};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
-use super::listing::PageEnd;
+use super::listing::Page;
 use crate::client::now;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A response must begin within this time, plus the time to send the request at [`BYTES_PER_SECOND_MIN`].
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a server may be silent before its response, and within it. A machine that is gone is also noticed by TCP,
+/// for which reqwest sets keep-alives and a timeout of 30 s.
+const HEAD_SILENCE_MAX: Duration = Duration::from_secs(15);
+const BODY_SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The same for the completion of an upload in parts. It can take minutes, and not all servers send spaces meanwhile.
+const COMPLETION_SILENCE_MAX: Duration = Duration::from_mins(2);
+
+/// Buffers and proxies hide the progress of a request, so the time to send it at this rate does not count as silence.
 const BYTES_PER_SECOND_MIN: u64 = 128 * 1024;
+
+/// A request's progress is observed in pieces of this size.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// The maximum size of a response that is not an object.
+const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// Temporary errors of S3 whose status, 400 or 409, `object_store` takes for final.
+const TEMPORARY_CODES: [&str; 3] = ["RequestTimeout", "IncompleteBody", "OperationAborted"];
 
 /// Creates the clients for the bucket and for the services that issue credentials.
 #[derive(Debug)]
@@ -50,8 +75,8 @@ struct Service {
     allows_http: bool,
     warns: bool,
     warned_at: Mutex<Option<Instant>>,
-    /// Open connections by origin. A connection can be reused once its last response has been read.
-    connections: Mutex<Vec<(String, SendRequest<HttpRequestBody>)>>,
+    /// Discarded after a failure: its other connections are probably broken, too, and the CAs may have been renewed.
+    client: Mutex<Option<Client>>,
 }
 
 #[async_trait::async_trait]
@@ -74,79 +99,166 @@ impl HttpService for Service {
 }
 
 impl Service {
-    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let uri = request.uri().clone();
-        let authority = uri.authority().map_or("", uri::Authority::as_str);
-        let origin = format!("{}://{authority}", uri.scheme_str().unwrap_or_default());
-        let mut connection = match self.take_idle(&origin) {
-            Some(connection) => connection,
-            None => self.connect(&uri).await?,
-        };
-        request.headers_mut().insert(HOST, HeaderValue::from_str(authority).map_err(invalid)?);
-        *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let sending_seconds = request.body().content_length() as u64 / BYTES_PER_SECOND_MIN;
-        let limit = RESPONSE_TIMEOUT + Duration::from_secs(sending_seconds);
-        let response = match timeout(limit, connection.send_request(request)).await {
-            Ok(response) => response.map_err(|error| HttpError::new(HttpErrorKind::Request, error)),
-            Err(elapsed) => Err(HttpError::new(HttpErrorKind::Timeout, elapsed)),
-        };
-        // After a failure, drop the other connections, because they are probably broken, too.
-        let response = response.inspect_err(|_| self.connections.lock().clear())?;
-        self.connections.lock().push((origin, connection));
-        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        if uri.query().is_none() {
-            return Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))));
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_secure = request.uri().scheme_str() == Some("https");
+        if !is_secure && !self.allows_http {
+            return Err(lasting("the URL must begin with https://"));
         }
-        // Read listings and other replies here, because object_store resumes only the bodies of objects.
-        let (mut head, body) = response.into_parts();
-        let body = timeout(2 * RESPONSE_TIMEOUT, body.collect()).await;
-        let body = body.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        let body = body.map_err(interrupted)?.to_bytes();
-        if let Some(end) = PageEnd::of(&body) {
-            head.extensions.insert(end);
-        }
-        Ok(HttpResponse::from_parts(head, body.into()))
-    }
-
-    fn take_idle(&self, origin: &str) -> Option<SendRequest<HttpRequestBody>> {
-        let mut connections = self.connections.lock();
-        connections.retain(|(_, connection)| !connection.is_closed());
-        let at = connections.iter().position(|(to, it)| to == origin && it.is_ready())?;
-        Some(connections.swap_remove(at).1)
-    }
-
-    async fn connect(&self, uri: &Uri) -> Result<SendRequest<HttpRequestBody>, HttpError> {
-        let (tls, default_port) = match uri.scheme_str() {
-            Some("https") => (Some(tls().map_err(invalid)?), 443),
-            Some("http") if self.allows_http => (None, 80),
-            _ => return Err(invalid("the URL must begin with https://")),
+        let cached = self.client.lock().clone();
+        let has_current_cas = cached.is_none();
+        let client = match cached {
+            Some(client) => client,
+            None => self.client.lock().insert(new_client(is_secure).map_err(lasting)?).clone(),
         };
-        let port = uri.port_u16().unwrap_or(default_port);
-        let address = Address::parse(&format!("{}:{port}", uri.host().unwrap_or_default()));
-        let dialer = address.and_then(|address| Dialer::new(address, tls)).map_err(invalid)?;
-        let failed = |error: io::Error| match error.kind() {
-            // A certificate was refused, which no retry changes.
-            io::ErrorKind::InvalidData => invalid(error),
-            _ => HttpError::new(HttpErrorKind::Connect, error),
-        };
-        let socket = timeout(CONNECT_TIMEOUT, dialer.connect(Some(b"http/1.1"))).await;
-        let socket = socket.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let opened = handshake(TokioIo::new(socket.map_err(failed)?)).await;
-        let (connection, driver) = opened.map_err(io::Error::other).map_err(failed)?;
-        #[expect(clippy::disallowed_methods, reason = "a client is never simulated")]
-        tokio::spawn(driver);
-        Ok(connection)
+        exchange(&client, request).await.map_err(|error| {
+            *self.client.lock() = None;
+            let cause = causes(&*error).last().unwrap_or(&*error);
+            let reqwest = error.downcast_ref::<reqwest::Error>();
+            match cause.downcast_ref::<rustls::Error>() {
+                // A certificate was refused, which no retry changes.
+                Some(tls) if has_current_cas && reqwest.is_some_and(reqwest::Error::is_connect) => {
+                    lasting(quorate_tls::readable(io::Error::other(tls.clone())))
+                }
+                _ if reqwest.is_some_and(reqwest::Error::is_builder) => lasting(cause),
+                // All requests of a backup can be repeated.
+                _ => HttpError::new(HttpErrorKind::Request, io::Error::other(cause.to_string())),
+            }
+        })
     }
 }
 
-/// Trusts the CAs in `AWS_CA_BUNDLE`, or else those of the system. They are read for each connection, because they may
-/// be renewed.
-fn tls() -> Result<Arc<ClientConfig>, String> {
-    let bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
-    let tls = bundle.map_or_else(Tls::new, |path| Tls::new().ca_file(path));
-    tls.config().map_err(|error| error.to_string())
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Trusts the CAs in `AWS_CA_BUNDLE`, or else those of the system. Plain HTTP works without any.
+fn new_client(is_secure: bool) -> Result<Client, Failure> {
+    let tls = if is_secure {
+        let bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty());
+        Arc::unwrap_or_clone(
+            bundle.map_or_else(Tls::new, |path| Tls::new().ca_file(path)).config()?,
+        )
+    } else {
+        ClientConfig::builder_with_provider(Arc::new(quorate_tls::provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth()
+    };
+    let builder = Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECT_TIMEOUT);
+    Ok(builder.http1_only().no_proxy().redirect(reqwest::redirect::Policy::none()).build()?)
 }
 
-fn invalid(error: impl ToString) -> HttpError {
+async fn exchange(client: &Client, request: HttpRequest) -> Result<HttpResponse, Failure> {
+    let (mut head, body) = request.into_parts();
+    let body = body.collect().await?.to_bytes();
+    let query = head.uri.query().unwrap_or_default();
+    let is_listing = query.contains("list-type=");
+    let is_download = head.method == Method::GET && query.is_empty();
+    let (head_silence, body_silence) = if head.method == Method::POST && query.contains("uploadId=")
+    {
+        (COMPLETION_SILENCE_MAX, COMPLETION_SILENCE_MAX)
+    } else {
+        let sending = Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
+        (HEAD_SILENCE_MAX + sending, BODY_SILENCE_MAX)
+    };
+    if head.method != Method::GET && head.method != Method::HEAD {
+        head.headers.insert(CONTENT_LENGTH, body.len().into());
+    }
+    let progress = Arc::new(Notify::new());
+    let request = http::Request::from_parts(head, in_pieces(body, Arc::clone(&progress)));
+    let response = client.execute(request.try_into()?);
+    let response = unless_silent(head_silence, &progress, response).await??;
+    let (mut head, body) = http::Response::<Body>::from(response).into_parts();
+    if is_download && head.status.is_success() {
+        // `Download` watches this body, and resumes it.
+        let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error));
+        return Ok(HttpResponse::from_parts(head, HttpResponseBody::new(body)));
+    }
+    // Read all other responses here, so that a failure in the middle is retried.
+    let body = Limited::new(body, REPLY_BYTES_MAX).map_frame(|frame| {
+        progress.notify_one();
+        frame
+    });
+    let mut body = unless_silent(body_silence, &progress, body.collect()).await??.to_bytes();
+    if matches!(head.status, StatusCode::BAD_REQUEST | StatusCode::CONFLICT) {
+        let text = str::from_utf8(&body).unwrap_or_default();
+        if let Some(code) = TEMPORARY_CODES.iter().find(|it| text.contains(&format!("<Code>{it}<")))
+        {
+            return Err(format!("{}: {code}", head.status).into());
+        }
+    }
+    if is_listing && let Some((page, usable)) = Page::read(&body) {
+        head.extensions.insert(page);
+        body = usable.into();
+    }
+    Ok(HttpResponse::from_parts(head, body.into()))
+}
+
+/// A body that reports to `progress` whenever the connection takes a piece of it.
+fn in_pieces(bytes: Bytes, progress: Arc<Notify>) -> Body {
+    if bytes.len() <= PIECE_BYTES {
+        return bytes.into();
+    }
+    let pieces = (0..bytes.len()).step_by(PIECE_BYTES).map(move |at| {
+        progress.notify_one();
+        Ok::<_, Infallible>(Frame::data(bytes.slice(at..bytes.len().min(at + PIECE_BYTES))))
+    });
+    Body::wrap(StreamBody::new(stream::iter(pieces)))
+}
+
+/// Waits for `work`, unless there is no `progress` for `limit`.
+async fn unless_silent<T>(
+    limit: Duration,
+    progress: &Notify,
+    work: impl Future<Output = T>,
+) -> Result<T, String> {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            result = &mut work => return Ok(result),
+            () = progress.notified() => {}
+            () = sleep(limit) => return Err(format!("the server was silent for {}s", limit.as_secs())),
+        }
+    }
+}
+
+/// `error` and its causes. The last one says what has happened.
+fn causes<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+        // `source` would skip the error that this one wraps.
+        Some(error) => error.get_ref().map(|cause| cause as _),
+        None => error.source(),
+    })
+}
+
+/// An error that `object_store` does not retry.
+fn lasting(error: impl ToString) -> HttpError {
     HttpError::new(HttpErrorKind::InvalidRequest, io::Error::other(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: an upload below the minimum rate was cut off, however steady it was.
+    #[tokio::test(start_paused = true)]
+    async fn upload_times_out_only_if_it_stops() {
+        let upload = async |pause| {
+            let progress = Arc::new(Notify::new());
+            let mut body = in_pieces(vec![0; 100 * PIECE_BYTES + 1].into(), Arc::clone(&progress));
+            let send = async {
+                let mut sent = 0;
+                while let Some(piece) = body.frame().await {
+                    sent += piece.unwrap().into_data().unwrap().len();
+                    sleep(pause).await;
+                }
+                sent
+            };
+            unless_silent(HEAD_SILENCE_MAX, &progress, send).await
+        };
+        assert_eq!(upload(HEAD_SILENCE_MAX / 2).await, Ok(100 * PIECE_BYTES + 1));
+        assert_eq!(
+            upload(HEAD_SILENCE_MAX * 2).await.unwrap_err(),
+            "the server was silent for 15s"
+        );
+    }
 }

@@ -21,10 +21,10 @@ use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::sync::watch;
 
-use super::age::{Decryptor, Encryptor, Identity, Recipient};
+use super::age::{self, Identity, Recipient};
 use super::http::Connector;
-use super::listing::{self, Listing, RecentUploads, listed};
-use super::transfer::{Download, PATIENCE, Upload, wait};
+use super::listing::{self, Listing, RecentUploads};
+use super::transfer::{Download, PATIENCE, Sink, Upload, wait};
 use crate::error::{Error, at, source_error};
 use crate::local::create_private_dir;
 use crate::{calendar, go};
@@ -113,7 +113,7 @@ impl fmt::Display for Location {
 pub(crate) struct Store {
     pub(crate) location: Location,
     objects: Arc<dyn ObjectStore>,
-    /// See [`Upload::patient`].
+    /// See [`Sink::patient`].
     patient: Arc<dyn ObjectStore>,
     /// The whole bucket, for listings by a part of the name.
     bucket: Option<AmazonS3>,
@@ -209,12 +209,7 @@ impl Store {
         let Some(dir) = self.location.directory() else {
             return Ok(self.list_bucket("", one_level())?.into_keys().collect());
         };
-        // Read a directory directly: it may contain unrelated files with names that object_store refuses.
-        match fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
-            Ok(files) => Ok(files.iter().flat_map(|it| it.file_name().into_string()).collect()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(self.listing_failure(&error)),
-        }
+        listing::names_in(dir).map_err(|error| self.listing_failure(&error))
     }
 
     /// All objects below `folder`.
@@ -224,17 +219,14 @@ impl Store {
 
     /// The names of the folders in `folder`.
     pub(crate) fn list_folders(&self, folder: &str) -> Result<Vec<String>, Error> {
-        if self.bucket.is_some() {
+        let Some(dir) = self.location.directory() else {
             let names = self.list_bucket(&format!("{folder}/"), one_level())?;
-            return Ok(names
-                .keys()
-                .filter_map(|name| name.strip_suffix('/'))
-                .map(str::to_owned)
-                .collect());
-        }
-        let listed = wait(self.objects.list_with_delimiter(Some(&folder.into())));
-        let folders = listed.map_err(|error| self.listing_failure(&error))?.common_prefixes;
-        Ok(folders.into_iter().map(String::from).collect())
+            let folders = names.keys().filter_map(|name| name.strip_suffix('/'));
+            return Ok(folders.map(str::to_owned).collect());
+        };
+        let names = listing::names_in(&dir.join(folder)).map_err(|it| self.listing_failure(&it))?;
+        let names = names.into_iter().map(|name| format!("{folder}/{name}"));
+        Ok(names.filter(|name| dir.join(name).is_dir()).collect())
     }
 
     /// The objects in `folder` whose names sort after `offset` and begin with `prefix`. Both are relative to `folder`.
@@ -244,22 +236,15 @@ impl Store {
         prefix: &str,
         offset: &str,
     ) -> Result<Listing, Error> {
-        let failed = |error| self.listing_failure(&error);
         let has_offset = !offset.is_empty();
         let [prefix, offset] = [prefix, offset].map(|name| format!("{folder}/{name}"));
-        if self.bucket.is_some() {
+        let Some(dir) = self.location.directory() else {
             let offset = has_offset.then_some(offset);
-            return self.list_bucket(
-                &prefix,
-                PaginatedListOptions { offset, ..PaginatedListOptions::default() },
-            );
-        }
-        let mut objects = Listing::new();
-        let mut all = self.objects.list_with_offset(Some(&folder.into()), &offset.into());
-        while let Some(object) = wait(all.try_next()).map_err(failed)? {
-            objects.extend(Some(listed(object)).filter(|(name, _)| name.starts_with(&prefix)));
-        }
-        Ok(objects)
+            let options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
+            return self.list_bucket(&prefix, options);
+        };
+        let is_wanted = |name: &str| name.starts_with(&prefix) && name > offset.as_str();
+        listing::files_below(dir, folder, &is_wanted).map_err(|error| self.listing_failure(&error))
     }
 
     /// The names in a bucket that begin with `prefix`, including this process's recent uploads.
@@ -344,25 +329,22 @@ impl Store {
             // The objects contain all values and password hashes.
             create_private_dir(&dir.join(folder)).map_err(io::Error::other)?;
         }
-        let mut buffer = Vec::new();
-        let encryptor = match &*self.recipients {
-            [] => None,
-            recipients => Some(Encryptor::new(recipients, &mut buffer)?),
-        };
-        let key = format!("{name}{}", if encryptor.is_some() { ENCRYPTED } else { "" }).into();
-        let (objects, patient) = (Arc::clone(&self.objects), Arc::clone(&self.patient));
-        let is_aborted = self.is_aborted.subscribe();
-        Ok(Upload {
-            objects,
-            patient,
-            key,
-            encryptor,
-            buffer,
+        let is_plain = self.recipients.is_empty();
+        let sink = Sink {
+            objects: Arc::clone(&self.objects),
+            patient: Arc::clone(&self.patient),
+            key: format!("{name}{}", if is_plain { "" } else { ENCRYPTED }).into(),
+            is_in_bucket: self.bucket.is_some(),
+            buffer: Vec::new(),
             parts: None,
             sent_bytes: 0,
-            is_aborted,
+            is_aborted: self.is_aborted.subscribe(),
             recent: self.recent.clone(),
-        })
+        };
+        if is_plain {
+            return Ok(Upload::Plain(Box::new(sink)));
+        }
+        Ok(Upload::Encrypted(Box::new(age::encrypt(&self.recipients, sink)?)))
     }
 
     pub(crate) fn size(&self, name: &str) -> Result<u64, Error> {
@@ -402,7 +384,7 @@ impl Store {
         if self.identities.is_empty() {
             return Err(io::Error::other("it is encrypted; pass the private key with --identity"));
         }
-        Ok(Box::new(BufReader::new(Decryptor::new(stored, &self.identities)?)))
+        Ok(Box::new(BufReader::new(age::decrypt(stored, &self.identities)?)))
     }
 }
 
@@ -507,6 +489,22 @@ pub(crate) mod tests {
             assert_eq!(path.exists(), is_kept, "{name}");
         }
         assert!(!is_abandoned(now, [future, now]) && !is_abandoned(now, [now, past]));
+    }
+
+    /// Regression: one such name in a folder made its listing fail.
+    #[test]
+    fn foreign_files_are_ignored() {
+        let (dir, store) = empty_store();
+        store.create("a/b/log-1").unwrap().finish().unwrap();
+        for name in ["Icon\r", "a/Icon\r", "a/b/Icon\r", "a/b/log-2#1"] {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        fs::create_dir(dir.path().join("a/new\nline")).unwrap();
+        assert_eq!(store.list_top().unwrap(), ["a"]);
+        assert_eq!(store.list_folders("a").unwrap(), ["a/b"]);
+        assert_eq!(Vec::from_iter(store.list("a").unwrap().into_keys()), ["a/b/log-1"]);
+        assert_eq!(store.list_after("a/b", "log-", "log-0").unwrap().len(), 1);
+        assert!(store.list_after("a/b", "log-", "log-1").unwrap().is_empty());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use age::stream::StreamWriter;
 use bytes::{Buf, Bytes};
 use futures_util::TryStreamExt;
 use futures_util::future::LocalBoxFuture;
@@ -14,7 +15,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::age::Encryptor;
 use super::listing::RecentUploads;
 use crate::client::now;
 
@@ -27,8 +27,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_mins(5);
 /// The longest time for which a request can be retried. S3 refuses older signatures.
 pub(crate) const PATIENCE_MAX: Duration = Duration::from_mins(15);
 
-/// The last resort against an operation that hangs. Requests have their own timeouts.
-const OPERATION_TIMEOUT: Duration = Duration::from_mins(20);
+/// The last resort against a file system that hangs, or a response that never ends. Requests have limits on silence.
+const OPERATION_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A download that receives nothing for this long continues with a new request.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,12 +48,41 @@ pub(crate) fn wait<T>(operation: impl Future<Output = object_store::Result<T>>) 
 }
 
 /// An object that is being written. It is discarded unless [`Upload::finish`] succeeds.
-pub(crate) struct Upload {
+pub(crate) enum Upload {
+    Plain(Box<Sink>),
+    Encrypted(Box<StreamWriter<Sink>>),
+}
+
+impl Upload {
+    /// Completes the object.
+    pub(crate) fn finish(self) -> io::Result<Uploaded> {
+        match self {
+            Upload::Plain(sink) => sink.finish(),
+            Upload::Encrypted(writer) => writer.finish()?.finish(),
+        }
+    }
+}
+
+impl Write for Upload {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        match self {
+            Upload::Plain(sink) => sink.write(data),
+            Upload::Encrypted(writer) => writer.write(data),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Takes the bytes of an [`Upload`] as they are stored.
+pub(crate) struct Sink {
     pub(crate) objects: Arc<dyn ObjectStore>,
     /// The client for uploads in parts, which retries for [`PATIENCE`]: a failed part discards all others.
     pub(crate) patient: Arc<dyn ObjectStore>,
     pub(crate) key: Key,
-    pub(crate) encryptor: Option<Encryptor>,
+    pub(crate) is_in_bucket: bool,
     pub(crate) buffer: Vec<u8>,
     pub(crate) parts: Option<Box<dyn MultipartUpload>>,
     pub(crate) sent_bytes: u64,
@@ -67,22 +96,25 @@ pub(crate) struct Uploaded {
     pub(crate) bytes: u64,
 }
 
-impl Upload {
-    /// Completes the object.
-    pub(crate) fn finish(mut self) -> io::Result<Uploaded> {
-        if let Some(encryptor) = self.encryptor.take() {
-            encryptor.finish(&mut self.buffer);
-        }
+impl Sink {
+    fn finish(mut self) -> io::Result<Uploaded> {
         let bytes = self.sent_bytes + self.buffer.len() as u64;
         let rest = std::mem::take(&mut self.buffer).into();
         wait_unless(&mut self.is_aborted, async {
             let Some(parts) = &mut self.parts else {
-                return self.objects.put(&self.key, rest).await;
+                return self.objects.put(&self.key, rest).await.map(drop);
             };
             parts.put_part(rest).await?;
-            parts.complete().await
+            let Err(error) = parts.complete().await else {
+                self.parts = None;
+                return Ok(());
+            };
+            // If the response to a completion is lost, the request is repeated, and finds no upload. In a directory, a
+            // file that exists after an error may not be durable.
+            let exists = self.is_in_bucket
+                && self.objects.head(&self.key).await.is_ok_and(|object| object.size == bytes);
+            if exists { Ok(()) } else { Err(error) }
         })?;
-        self.parts = None;
         self.recent.insert(self.key.as_ref(), bytes);
         Ok(Uploaded { name: self.key.to_string(), bytes })
     }
@@ -101,12 +133,9 @@ fn wait_unless<T>(
     })
 }
 
-impl Write for Upload {
+impl Write for Sink {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        match &mut self.encryptor {
-            Some(encryptor) => encryptor.update(data, &mut self.buffer),
-            None => self.buffer.extend_from_slice(data),
-        }
+        self.buffer.extend_from_slice(data);
         // Upload exactly `PART_BYTES`, because some servers require all parts but the last to have the same size.
         while self.buffer.len() > PART_BYTES {
             let parts = match &mut self.parts {
@@ -126,10 +155,10 @@ impl Write for Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for Sink {
     fn drop(&mut self) {
         if let Some(parts) = &mut self.parts {
-            // Ignore errors: the upload has already failed.
+            // Ignore errors: the result of the upload is already known.
             wait(async { Ok(timeout(STALL_TIMEOUT, parts.abort()).await) }).ok();
         }
     }

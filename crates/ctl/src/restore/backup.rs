@@ -16,7 +16,7 @@ use super::destination::DestinationArgs;
 use super::members::Members;
 use super::replay;
 use super::snapshot::{self, RestoreOptions, Source, hex};
-use crate::backup::age::Identity;
+use crate::backup::age::read_identities;
 use crate::backup::catalog::{Catalog, Point, Snapshot};
 use crate::backup::frames;
 use crate::backup::history::Histories;
@@ -139,7 +139,7 @@ impl MomentArgs {
     }
 
     pub(crate) fn open(&self) -> Result<Store, Error> {
-        let identities = self.identity.as_deref().map(Identity::read_all).transpose()?;
+        let identities = self.identity.as_deref().map(read_identities).transpose()?;
         let mut store = Store::open(Location::parse(&self.location)?, Some(self.retry_for))?;
         store.identities = identities.unwrap_or_default().into();
         Ok(store.with_listing_lag(self.listing_lag))

@@ -218,3 +218,31 @@ async fn objects_that_are_never_listed_are_reported_and_replaced_slowly() {
     operator.until_covered(&member).await;
     assert_round(&operator.restore("--listing-lag=0").await.0, 1).await;
 }
+
+/// Regression: one name that `object_store` refuses made every command fail.
+#[tokio::test]
+#[ignore = "slow"]
+async fn foreign_names_are_ignored() {
+    let (operator, bucket) = with_mock(Duration::ZERO);
+    let (member, _) = start_alone(&[]).await;
+    operator.save(&member, "--keep=2");
+    let listed = operator.run("list URL");
+    let add = |names: &[&str]| {
+        for folder in ["", "claims/", "continuous/", "continuous/0/"] {
+            for name in names {
+                let object = Object { bytes: Vec::new(), listed_at: clock::now() };
+                bucket.lock().objects.insert(format!("a/{folder}{name}"), object);
+            }
+        }
+    };
+    add(&["/notes.txt", ".", "..", "../x"]);
+    // Some pages have only foreign names, and must be continued after those.
+    for paging in [Paging::Tokens, Paging::NoToken, Paging::OnePage] {
+        bucket.lock().paging = paging;
+        assert_eq!(operator.run("list URL"), listed, "{paging:?}");
+    }
+    add(&["Icon&#13;", "&#x0;", "&#1;/x", "a\tb", "\u{7f}", ".. ", " /", "&lt;&amp;"]);
+    assert_eq!(operator.run("list URL"), listed);
+    operator.save(&member, "--keep=2");
+    operator.restore("--listing-lag=0").await;
+}

@@ -6,7 +6,8 @@
 //! - `histories`: drills, empty clusters and copies of disks in the same directory.
 //! - `restoring`: joining a restored member, disk space, and lost objects.
 //! - `outage`: a restore from a bucket that fails.
-//! - `listings`: buckets whose listings are late or cut short.
+//! - `listings`: buckets whose listings are late or cut short, or have foreign names.
+//! - `requests`: endpoints, certificates, and servers that are slow or silent.
 //! - `units`: the settings of the package's systemd units.
 //! - `programs`: the same commands with MinIO, and decrypting our files with the program age.
 
@@ -16,6 +17,7 @@ mod histories;
 mod listings;
 mod outage;
 mod programs;
+mod requests;
 mod restoring;
 mod retention;
 mod units;
