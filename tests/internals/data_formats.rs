@@ -37,14 +37,12 @@ use quorate::pb::etcdserverpb::{
 use quorate::pb::mvccpb::KeyValue;
 use quorate::raft::log::LogStore;
 use quorate::raft::{codec, proposal};
-use quorate::state::{HashJob, Options, Position, State};
+use quorate::state::{ApplyOptions, CommittedEntry, HashJob, Options, Position, State};
 use quorate::storage::sled::{SledBackend, SledOptions};
 use quorate::wal;
 use support::client::{channel, get, kv, maintenance, put, revision};
 use support::fixtures::{AddedMember, folder, lock_addresses, pack, unpack};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
-
-use crate::state::run_entry;
 
 /// The format that this release writes.
 const FORMAT: &str = "format-2";
@@ -189,10 +187,12 @@ pub(crate) async fn stored(dir: &Path) -> Result<String, Box<dyn Error>> {
         };
         match entry.payload {
             EntryPayload::Blank => state.apply_blank(at).unwrap(),
-            EntryPayload::Normal(proposal) => {
-                let proposal = proposal::decode(LATEST, at.index, proposal.0, |_| LATEST)?;
+            EntryPayload::Normal(payload) => {
+                let proposal = proposal::decode(LATEST, at.index, payload.0.clone(), |_| LATEST)?;
                 let commands = proposal.groups.iter().flat_map(|group| &group.commands);
-                drop(run_entry(&mut state, at, proposal.time_unix_ms, commands).unwrap());
+                let commands = commands.map(|command| (command, false));
+                let entry = CommittedEntry::new(at, payload.0, &proposal, commands);
+                drop(state.apply(entry, ApplyOptions::default()).unwrap());
             }
             EntryPayload::Membership(_) => unreachable!("the membership is in the state"),
         }

@@ -80,28 +80,15 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::{Options, Position};
-    use quorate_proto::quorate::command::{Command, RaiseLevel, RedisCommand, RedisCommands};
-    use quorate_storage::memory::Memory;
+    use crate::testing::own;
+    use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 
     /// Regression: a read of a Redis key that had just expired was refused.
     #[test]
     fn keys_expire_while_the_corrupt_alarm_is_active() {
-        let mut state =
-            State::open(Arc::<Memory>::default(), Options { value_cache_bytes: 0 }).unwrap();
-        let mut index = 0;
-        let mut apply = |body: Body| {
-            index += 1;
-            let command = Command { is_own: true, ..Command::from(body) };
-            let mut applied =
-                state.run_entry(Position { index, term: 1, leader: 1 }, 1, [&command]).unwrap();
-            applied.pop().unwrap().outcome
-        };
-        let raise = RaiseLevel { level: V0_3.0, incarnation: 1, ..RaiseLevel::default() };
-        apply(Body::RaiseLevel(raise)).unwrap();
+        let mut state = State::latest();
+        let mut apply = |body: Body| state.run(own(body)).outcome;
         let alarm = AlarmType::Corrupt.into();
         let action = AlarmAction::Activate.into();
         apply(Body::Alarm(AlarmRequest { action, member_id: 1, alarm })).unwrap();

@@ -1,4 +1,7 @@
 //! A state in memory and short forms of commands, for unit tests.
+//!
+//! A state is at the latest feature level unless a test names another one, and its entries have what a leader at that
+//! level gives them: limits and a time of day.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -14,16 +17,31 @@ use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Command, RaiseLevel};
 use quorate_proto::quorate::operate::{ListChangesRequest, ListChangesResponse};
-use quorate_storage::StorageError;
 use quorate_storage::memory::Memory;
+use quorate_storage::{Backend, StorageError};
 
-use crate::level::{LATEST, Level};
+use crate::level::{LATEST, Level, V0_4, V0_5, V0_6};
 use crate::{
     Applied, ApplyOptions, ChangeList, CommittedEntry, CompactStep, Limits, Options, Position,
     SnapshotReader, SnapshotWriter, State,
 };
 
 pub(crate) const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
+
+/// Limits that no test reaches by accident.
+const AMPLE: Limits = Limits {
+    steps: 1_500_000_000,
+    scratch_bytes: 1 << 30,
+    memory_bytes: 0,
+    disk_bytes: 1 << 40,
+    disk_reserve_bytes: 1 << 20,
+    etcd_bytes: 1 << 30,
+    etcd_with_history_bytes: 1 << 30,
+    redis_bytes: 1 << 30,
+    zookeeper_bytes: 1 << 30,
+    dynamodb_bytes: 1 << 30,
+    reserve_bytes: 64 << 10,
+};
 
 pub(crate) fn put(key: &str, value: &str) -> Command {
     let (key, value) = (key.to_owned().into(), value.to_owned().into());
@@ -43,18 +61,6 @@ pub(crate) fn own(body: Body) -> Command {
     Command { is_own: true, ..body.into() }
 }
 
-/// An entry without limits and without a time of day.
-pub(crate) fn plain_entry<C>(at: Position, time_unix_ms: u64, commands: C) -> CommittedEntry<C> {
-    CommittedEntry {
-        at,
-        payload: Bytes::new(),
-        time_unix_ms,
-        time_of_day_ms: 0,
-        limits: None,
-        commands,
-    }
-}
-
 impl State {
     pub(crate) fn at_level(level: Level) -> State {
         let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
@@ -66,11 +72,34 @@ impl State {
         State::at_level(LATEST)
     }
 
+    /// A state at the latest level in `backend`, which is empty. Its next entry has the index 1.
+    pub(crate) fn latest_in(backend: Arc<dyn Backend>, options: Options) -> State {
+        let mut state = State::open(backend, options).unwrap();
+        let raise = RaiseLevel { level: LATEST.0, incarnation: 7, ..Default::default() };
+        state.run_entry(Position::default(), 0, [&own(Body::RaiseLevel(raise))]).unwrap();
+        state
+    }
+
+    /// The next entry, as a leader at the state's level proposes it. `unix_ms` is both the cluster's clock and the time
+    /// of day.
+    pub(crate) fn next_entry<C>(&self, unix_ms: u64, commands: C) -> CommittedEntry<C> {
+        let level = self.level();
+        let etcd_with_history_bytes = if level >= V0_6 { AMPLE.etcd_with_history_bytes } else { 0 };
+        CommittedEntry {
+            at: self.next_position(),
+            payload: Bytes::new(),
+            time_unix_ms: unix_ms,
+            time_of_day_ms: if level >= V0_4 { unix_ms.max(1) } else { 0 },
+            limits: (level >= V0_5).then_some(Limits { etcd_with_history_bytes, ..AMPLE }),
+            commands,
+        }
+    }
+
     pub(crate) fn next_position(&self) -> Position {
         Position { index: self.applied().map_or(1, |at| at.index + 1), term: 1, leader: 1 }
     }
 
-    /// Applies a [`plain_entry`], and awaits all results.
+    /// Applies [`State::next_entry`] at `at`, and awaits all results.
     pub(crate) fn run_entry<'c>(
         &mut self,
         at: Position,
@@ -78,29 +107,24 @@ impl State {
         commands: impl IntoIterator<Item = &'c Command>,
     ) -> Result<Vec<Applied>, StorageError> {
         let commands = commands.into_iter().map(|command| (command, true));
-        self.apply(plain_entry(at, time_unix_ms, commands), ApplyOptions::default())
+        let entry = CommittedEntry { at, ..self.next_entry(time_unix_ms, commands) };
+        self.apply(entry, ApplyOptions::default())
     }
 
-    /// Applies an entry with `unix_ms` as both the cluster's clock and the time of day.
+    /// Applies [`State::next_entry`], and awaits all results.
     pub(crate) fn run_at(&mut self, unix_ms: u64, commands: &[Command]) -> Vec<Applied> {
-        self.run_within(None, unix_ms, commands)
+        self.run_entry(self.next_position(), unix_ms, commands).unwrap()
     }
 
     /// Like [`State::run_at`], for an entry with `limits`.
     pub(crate) fn run_within(
         &mut self,
-        limits: Option<Limits>,
+        limits: Limits,
         unix_ms: u64,
         commands: &[Command],
     ) -> Vec<Applied> {
-        let entry = CommittedEntry {
-            at: self.next_position(),
-            payload: Bytes::new(),
-            time_unix_ms: unix_ms,
-            time_of_day_ms: unix_ms,
-            limits,
-            commands: commands.iter().map(|command| (command, true)),
-        };
+        let entry = self.next_entry(unix_ms, commands.iter().map(|command| (command, true)));
+        let entry = CommittedEntry { limits: Some(limits), ..entry };
         self.apply(entry, ApplyOptions::default()).unwrap()
     }
 

@@ -21,12 +21,13 @@ use quorate::pb::quorate::command::{
     Command, Group, LeaseExpire, LeaseRenew, Proposal, PublishMember,
 };
 use quorate::state::{
-    HashJob, History, HistoryLimits, Options, Position, SnapshotReader, SnapshotWriter, State,
+    ApplyOptions, CommittedEntry, HashJob, History, HistoryLimits, Options, Position,
+    SnapshotReader, SnapshotWriter, State,
 };
 use quorate::storage::memory::Memory;
 use support::fuzz::fuzz;
 
-use crate::state::run_entry;
+use crate::state::{AMPLE, new_state, run_entry};
 
 /// Log entries. They are kept encoded, so that a malformed entry does not affect the other entries.
 #[derive(Clone, PartialEq, Message)]
@@ -117,7 +118,7 @@ fn bodies() -> Vec<Body> {
             member_id: 3,
             name: "three".into(),
             client_urls: vec!["http://a:1".into(), "http://b:2".into()],
-            memory_bytes: 0,
+            memory_bytes: 1 << 30,
         }),
         Body::Compact(CompactionRequest { revision: 3, physical: true }),
         Body::LeaseExpire(LeaseExpire { id: 7, expires_at_ms: 6000 }),
@@ -129,7 +130,12 @@ fn bodies() -> Vec<Body> {
 fn proposal(bodies: Vec<Body>, time_unix_ms: u64) -> Proposal {
     let commands = bodies.into_iter().map(Command::from).collect();
     let group = Group { origin: 3, epoch: 4, sequence: 5, commands };
-    Proposal { time_unix_ms, groups: vec![group], ..Proposal::default() }
+    Proposal {
+        time_unix_ms,
+        time_of_day_ms: time_unix_ms,
+        limits: Some(AMPLE),
+        groups: vec![group],
+    }
 }
 
 fn logs() -> Vec<Vec<u8>> {
@@ -166,7 +172,8 @@ fn contents(state: &State) -> String {
     };
     let facts = (state.applied(), state.revision(), state.compact_revision(), state.time_unix_ms());
     format!(
-        "{pairs:?} {leases:?} {hash:?} {facts:?} {:?} {:?}",
+        "{pairs:?} {leases:?} {hash:?} {facts:?} {:?} {:?} {:?}",
+        state.digest(),
         state.members(),
         state.membership()
     )
@@ -201,7 +208,9 @@ fn apply_all(state: &mut State, log: &Log) -> Result<String, String> {
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let commands = proposal.groups.iter().flat_map(|group| &group.commands);
-        let applied = run_entry(state, at, proposal.time_unix_ms, commands);
+        let commands = commands.map(|command| (command, true));
+        let entry = CommittedEntry::new(at, bytes.clone(), &proposal, commands);
+        let applied = state.apply(entry, ApplyOptions::default());
         let mut applied = applied.map_err(|error| error.to_string())?;
         // Clear `prev_kv`: it is set only if the previous pair was in memory, which depends on the cache.
         applied
@@ -217,8 +226,8 @@ fn fuzz_commands() {
     let base = Log::decode(&logs()[0][..]).unwrap();
     fuzz("commands", "--test internals fuzz_commands", &logs(), |input, random| {
         let Ok(log) = Log::decode(input) else { return };
-        let mut one = open(Arc::default(), 0);
-        let mut two = open(Arc::default(), 1 << 20);
+        let mut one = new_state(Arc::new(Memory::new()), 0);
+        let mut two = new_state(Arc::new(Memory::new()), 1 << 20);
         assert_eq!(apply_all(&mut one, &base), apply_all(&mut two, &base));
         let done = apply_all(&mut one, &log);
         assert_eq!(done, apply_all(&mut two, &log), "two states differ");
@@ -243,7 +252,7 @@ fn fuzz_commands() {
 
 #[test]
 fn fuzz_stored_pairs() {
-    let mut state = open(Arc::default(), 0);
+    let mut state = new_state(Arc::new(Memory::new()), 0);
     let log = logs().swap_remove(0);
     apply_all(&mut state, &Log::decode(&log[..]).unwrap()).unwrap();
     let at = Position { index: state.applied().unwrap().index + 1, term: 1, leader: 1 };
@@ -302,14 +311,14 @@ fn use_state(state: &mut State, random: &mut Rng) {
 /// possible number. Also, a state that had lost its last records opened without an error.
 #[test]
 fn storage_with_a_wrong_last_revision_is_refused() {
-    let mut state = open(Arc::default(), 0);
+    let mut state = new_state(Arc::new(Memory::new()), 0);
     apply_all(&mut state, &Log::decode(&logs()[0][..]).unwrap()).unwrap();
     let pairs = state.backend().copy().pairs();
     for (revision, is_right) in [(-1, false), (0, true), (1, false), (1 << 40, false)] {
         let mut changed = pairs.clone();
         let mut position = pairs[&b"mposition"[..]].to_vec();
-        let (_, last) = position.split_last_chunk_mut::<8>().unwrap();
-        *last = (state.revision() + revision).to_be_bytes();
+        // The revision follows the index, the term, the leader and the clock.
+        position[32..40].copy_from_slice(&(state.revision() + revision).to_be_bytes());
         changed.insert(Bytes::from_static(b"mposition"), position.into());
         let opened = State::open(Arc::new(Memory::from(changed)), Options { value_cache_bytes: 0 });
         assert_eq!(opened.is_ok(), is_right, "{revision} more");

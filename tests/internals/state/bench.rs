@@ -9,11 +9,11 @@ use bytes::Bytes;
 use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::pb::quorate::command::Command;
 use quorate::pb::quorate::command::command::Body;
-use quorate::state::{Options, Position, State};
+use quorate::state::{Position, State};
 use quorate::storage::{Backend, Batch, StorageError};
 use quorate::watch::{Delivery, Feed, Hub, Keys, Revisions, WatchRequest, WatchStream};
 
-use crate::state::run_entry;
+use crate::state::{new_state, run_entry};
 
 /// A storage backend that discards all writes.
 #[derive(Debug, Default)]
@@ -59,8 +59,7 @@ const WATCHED_KEYS: u64 = 100;
 #[test]
 #[ignore = "measures, proves nothing"]
 fn manual_bench_watch() {
-    let options = Options { value_cache_bytes: 64 << 20 };
-    let mut state = State::open(Arc::new(Nothing), options).unwrap();
+    let mut state = new_state(Arc::new(Nothing), 64 << 20);
     let feed = Feed::new(1, state.revision(), 8 << 20);
     let hub = Hub::new(&feed, 0);
     let streams: Vec<_> = (0..STREAMS).map(|_| WatchStream::open(&hub, 1 << 20)).collect();
@@ -158,8 +157,7 @@ fn manual_bench() {
     for (name, scatter) in [("ascending", 1), ("scattered", 0x9e37_79b9_7f4a_7c15_u64)] {
         for cache in [0, 64 << 20, 1 << 30] {
             let before = resident_bytes();
-            let options = Options { value_cache_bytes: cache };
-            let mut state = State::open(Arc::new(Nothing), options).unwrap();
+            let mut state = new_state(Arc::new(Nothing), cache);
             eprintln!("1,000,000 keys, {name}, {} MiB of pairs in memory", cache >> 20);
             put_all(&mut state, 1_000_000, scatter);
             let used = resident_bytes().saturating_sub(before + state.cached_bytes() as u64);

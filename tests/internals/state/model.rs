@@ -3,7 +3,7 @@
 //! The tests check that:
 //!
 //! - responses, events and errors match the model;
-//! - states that apply the same log have the same bytes and the same hash, regardless of how they compact, cache or
+//! - states that apply the same log have the same bytes, hash and digest, regardless of how they compact, cache or
 //!   restart in between;
 //! - the plan of an entry lists all of its reads from the storage;
 //! - a state that is opened from a snapshot equals the original state.
@@ -24,13 +24,15 @@ use quorate::pb::mvccpb::KeyValue;
 use quorate::pb::quorate::command::command::Body;
 use quorate::pb::quorate::command::{Command, LeaseExpire, LeaseRenew};
 use quorate::state::{
-    ApplyOptions, ApplyPlan, CommittedEntry, CompactStep, DiskCalls, EntryReads, EventKind, Export,
-    HashJob, HashResult, LeaseInfo, OpResult, Options, Position, Preloaded, RangeResult,
-    RecordSizes, RequestError, Response, SizesStep, SnapshotReader, SnapshotWriter, State,
+    ApplyOptions, ApplyPlan, CompactStep, DiskCalls, EntryReads, EventKind, Export, HashJob,
+    HashResult, LeaseInfo, OpResult, Options, Position, Preloaded, RangeResult, RecordSizes,
+    RequestError, Response, SizesStep, SnapshotReader, SnapshotWriter, State,
 };
 use quorate::storage::memory::Memory;
 use support::seed;
 use support::store::{Pairs as Store, holds, inside, select};
+
+use super::{entry, new_state};
 
 /// A description, and the key-value pairs that it refers to.
 type Line = (String, Vec<KeyValue>);
@@ -512,15 +514,7 @@ fn apply(state: &mut State, index: u64, commands: &[Command]) -> Vec<Applied> {
     let at = Position { index, term: 1, leader: 1 };
     let options = ApplyOptions { reads: preload(state, commands), ..ApplyOptions::default() };
     let commands = commands.iter().map(|command| (command, true));
-    let entry = CommittedEntry {
-        at,
-        payload: Bytes::new(),
-        time_unix_ms: index,
-        time_of_day_ms: 0,
-        limits: None,
-        commands,
-    };
-    let applied = state.apply(entry, options).unwrap();
+    let applied = state.apply(entry(at, index, commands), options).unwrap();
     let tell = |applied: &quorate::state::Applied| {
         let outcome = applied.outcome.as_ref().map(|response| {
             let mut lines = Vec::new();
@@ -623,8 +617,8 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
     let mut random = Rng::with_seed(seed());
     let stores = BTreeMap::from([(1, Store::new())]);
     let mut model = Model { stores, compacted: -1, leases: BTreeMap::new(), clock: 0 };
-    let mut one = open(Arc::default(), 150);
-    let mut two = open(Arc::default(), 1 << 20);
+    let mut one = new_state(Arc::new(Memory::new()), 150);
+    let mut two = new_state(Arc::new(Memory::new()), 1 << 20);
     let mut applied_count = 0;
     for index in 1.. {
         model.clock = index;
@@ -636,6 +630,7 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
             applied,
             "two states returned different results"
         );
+        assert_eq!(one.digest().unwrap(), two.digest().unwrap());
         for (command, applied) in commands.iter().zip(applied) {
             assert_eq!(applied, model.apply(command.body.as_ref().unwrap()), "{command:?}");
         }
@@ -683,7 +678,7 @@ fn conditional_update_of_an_uncached_key_reads_only_if_it_may_fail() {
         }))
     };
     let [uncached, cached] = [0, 1 << 20].map(|cache_bytes| {
-        let mut state = open(Arc::default(), cache_bytes);
+        let mut state = new_state(Arc::new(Memory::new()), cache_bytes);
         apply(&mut state, 1, &[update(0)]);
         state
     });

@@ -34,13 +34,15 @@ use quorate::state::{
 };
 use quorate::storage::memory::Memory;
 
-use crate::state::run_entry;
+use crate::state::{new_state, run_entry};
+
+const VALUE_CACHE_BYTES: usize = 64;
 
 type Words<'a> = Peekable<SplitWhitespace<'a>>;
 
 /// Runs `script`, and returns it with the actual output of each block.
 pub(crate) fn run(script: &str) -> String {
-    let mut state = open(Arc::default());
+    let mut state = new_state(Arc::new(Memory::new()), VALUE_CACHE_BYTES);
     let mut output = String::new();
     for block in script.split("\n\n") {
         let input = block.split("---").next().unwrap().trim_end();
@@ -51,10 +53,6 @@ pub(crate) fn run(script: &str) -> String {
         write!(output, "{gap}{input}\n{rule}{results}").unwrap();
     }
     output
-}
-
-fn open(backend: Arc<Memory>) -> State {
-    State::open(backend, Options { value_cache_bytes: 64 }).unwrap()
 }
 
 fn execute(state: &mut State, line: &str) -> String {
@@ -73,7 +71,8 @@ fn execute(state: &mut State, line: &str) -> String {
         }
         "records" => format!("records {}\n", records(state).join(" ")),
         "reopen" => {
-            *state = open(Arc::new(state.backend().copy()));
+            let options = Options { value_cache_bytes: VALUE_CACHE_BYTES };
+            *state = State::open(Arc::new(state.backend().copy()), options).unwrap();
             String::new()
         }
         "clock" => {

@@ -19,10 +19,16 @@
 //! - `geohash`: encodes geographic positions as numbers. [`reply`]: replies. [`resp`]: the protocol. [`number`],
 //!   [`glob`]: Redis's formats of numbers and patterns.
 
+#[cfg(test)]
+extern crate self as quorate_redis;
+
 mod call;
 pub mod command;
 mod commands;
 pub mod cost;
+#[cfg(test)]
+#[path = "../tests/redis/entry.rs"]
+mod entry;
 mod execute;
 mod geohash;
 pub mod glob;

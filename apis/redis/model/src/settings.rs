@@ -252,12 +252,13 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entry::BeginEntry as _;
 
     /// Regression: setting a value did not change it under the setting's alias.
     #[test]
     fn renamed_setting_has_one_value() {
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         for (name, other) in [
             ("zset-max-ziplist-value", "zset-max-listpack-value"),
             ("list-max-listpack-size", "list-max-ziplist-size"),

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::*;
-use crate::level::V0_3;
+use crate::level::{LATEST, Level, V0_2};
 use crate::{KeyRange, Options, Position, RequestError, Response, State};
 use quorate_proto::authpb::UserAddOptions;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -29,13 +29,19 @@ type Outcome = Result<(), RequestError>;
 
 impl Fixture {
     fn new() -> Fixture {
-        let backend: Arc<Memory> = Arc::default();
-        let state = State::open(backend.clone(), Options { value_cache_bytes: 0 });
-        Fixture { backend, state: state.unwrap(), index: 0 }
+        Fixture::at_level(LATEST)
     }
 
-    fn raise_level(&mut self) {
-        let raise = RaiseLevel { level: V0_3.0, incarnation: 1, ..RaiseLevel::default() };
+    fn at_level(level: Level) -> Fixture {
+        let backend: Arc<Memory> = Arc::default();
+        let state = State::open(backend.clone(), Options { value_cache_bytes: 0 });
+        let mut fixture = Fixture { backend, state: state.unwrap(), index: 0 };
+        fixture.raise_to(level);
+        fixture
+    }
+
+    fn raise_to(&mut self, level: Level) {
+        let raise = RaiseLevel { level: level.0, incarnation: 1, ..RaiseLevel::default() };
         self.apply(Command { is_own: true, ..Command::from(Body::RaiseLevel(raise)) }).unwrap();
     }
 
@@ -77,8 +83,12 @@ impl Fixture {
     /// Creates a state with auth enabled and four users: root, a reader of `[a, c)`, a writer of the same keys, and a
     /// user who may both read and write them.
     fn enabled() -> Fixture {
+        Fixture::enabled_at(LATEST)
+    }
+
+    fn enabled_at(level: Level) -> Fixture {
         use permission::Type::{Read, Readwrite, Write};
-        let mut fixture = Fixture::new();
+        let mut fixture = Fixture::at_level(level);
         fixture.user(ROOT, &[]);
         fixture.user("reader", &[(Read, "a", "b"), (Read, "b", "c")]);
         fixture.user("writer", &[(Write, "a", "c")]);
@@ -252,8 +262,8 @@ fn all_leases_may_be_listed_by_readers_of_their_keys() {
 /// Regression: a client with an outdated token could list the keys of a lease, and delete them by revoking the lease.
 #[test]
 fn outdated_token_is_refused_for_leases_with_keys() {
-    let mut fixture = Fixture::enabled();
-    fixture.raise_level();
+    let mut fixture = Fixture::enabled_at(V0_2);
+    fixture.raise_to(LATEST);
     let revision = fixture.state.auth().revision() - 1;
     let grant = |id| Body::LeaseGrant(LeaseGrantRequest { id, ttl: 100 });
     let own = |body| Command { is_own: true, ..Command::from(body) };
@@ -324,9 +334,9 @@ fn users_are_restored_when_state_is_opened() {
 
 #[test]
 fn empty_range_is_permitted_at_its_start() {
-    let mut fixture = Fixture::enabled();
+    let mut fixture = Fixture::enabled_at(V0_2);
     assert!(!fixture.may_read("reader", "a", "a"), "unchanged below feature level 2");
-    fixture.raise_level();
+    fixture.raise_to(LATEST);
     for (key, end) in [("a", "a"), ("b", "b"), ("bb", "aa")] {
         assert!(fixture.may_read("reader", key, end), "[{key}, {end})");
     }
@@ -367,7 +377,7 @@ fn empty_hash_allows_no_login_and_no_token() {
 
 #[test]
 fn disabling_auth_ends_logins_from_feature_level_2_on() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::at_level(V0_2);
     fixture.user(ROOT, &[]);
     let add = AuthUserAddRequest { name: "bob".to_owned(), ..Default::default() };
     fixture.change(Change::UserAdd(add)).unwrap();
@@ -382,7 +392,7 @@ fn disabling_auth_ends_logins_from_feature_level_2_on() {
     assert_eq!(before, again(&mut fixture), "unchanged below feature level 2");
     let auth = fixture.state.auth();
     assert_eq!(auth.stored().len(), auth.pairs().count(), "nothing else is stored");
-    fixture.raise_level();
+    fixture.raise_to(LATEST);
     let first = again(&mut fixture);
     let second = again(&mut fixture);
     assert!(before.0 != first.0 && first.0 != second.0);
@@ -399,7 +409,6 @@ fn scripts_need_a_permission_for_redis() {
     use permission::Type::Read;
     let mut fixture = Fixture::enabled();
     fixture.user("viewer", &[(Read, "redis/0/a", "")]);
-    fixture.raise_level();
     for (user, is_permitted) in [(ROOT, true), ("viewer", true), ("both", false), ("absent", false)]
     {
         let caller = Caller::User { name: user.into(), credential: Credential::Certificate };
@@ -415,7 +424,7 @@ fn scripts_need_a_permission_for_redis() {
 #[test]
 fn redis_transactions_need_the_permissions_for_all_commands() {
     use permission::Type::Readwrite;
-    let mut fixture = Fixture::enabled();
+    let mut fixture = Fixture::enabled_at(V0_2);
     fixture.user("worker", &[(Readwrite, "redis/0/jobs:", "redis/0/jobs;")]);
     let execute = |fixture: &mut Fixture, user: &str, lines: &[&str]| {
         let command = |line: &&str| RedisCommand {
@@ -437,7 +446,7 @@ fn redis_transactions_need_the_permissions_for_all_commands() {
     // Release 0.2.0 executes the first command.
     let (replies, left) = execute(&mut fixture, "worker", &moves);
     assert_eq!((&replies[0], left), (&Reply::text("job"), Reply::Integer(1)));
-    fixture.raise_level();
+    fixture.raise_to(LATEST);
     let (replies, left) = execute(&mut fixture, "worker", &moves);
     assert!(
         format!("{:?}", replies[0]).contains("EXECABORT Transaction discarded because of: NOPERM")

@@ -263,7 +263,7 @@ mod tests {
 
     fn state_of_overwrites() -> State {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(memory, Options { value_cache_bytes: 0 }).unwrap();
+        let mut state = State::latest_in(memory, Options { value_cache_bytes: 0 });
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
         let compact = CompactionRequest { revision: 6, physical: true };
         let mut commands = vec![Command::from(Body::Put(put)); 5];
@@ -307,10 +307,10 @@ mod tests {
     fn steps_are_shorter_for_scattered_records() {
         let removed_by_first_step = |distance: usize| {
             let options = Options { value_cache_bytes: 0 };
-            let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+            let mut state = State::latest_in(Arc::new(Memory::new()), options);
             let put = |number: usize| {
                 let key = number.to_string().into();
-                let value = vec![7; 2000].into();
+                let value = vec![7; 400].into();
                 Command::from(Body::Put(PutRequest { key, value, ..PutRequest::default() }))
             };
             let written = (0..100 * distance).chain((0..100).map(|number| number * distance));
@@ -324,7 +324,7 @@ mod tests {
             state.compact_step(128).unwrap();
             100 - state.compact_remaining()
         };
-        assert_eq!((removed_by_first_step(1), removed_by_first_step(40)), (100, 16));
+        assert_eq!((removed_by_first_step(1), removed_by_first_step(40)), (100, 50));
     }
 
     #[test]

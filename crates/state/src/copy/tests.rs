@@ -170,7 +170,7 @@ fn request_ends_before_the_revision_that_exceeds_the_limits() {
         ..Limits::default()
     };
     let mut copy = empty_copy();
-    let mut run = || copy.run_within(Some(limits), 1, &[events(&history, 0..2)]).remove(0);
+    let mut run = || copy.run_within(limits, 1, &[events(&history, 0..2)]).remove(0);
     let applied = run();
     assert_eq!((applied.outcome, applied.revision), (Ok(Response::Copied), 2));
     assert_eq!(run().outcome, Err(RequestError::NoSpace));

@@ -390,7 +390,7 @@ mod tests {
     /// The keys from `k00000` to `k19999`, and ten values of 2 MiB.
     fn state_with_keys() -> State {
         let options = Options { value_cache_bytes: 1 << 20 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let keys = (0..KEYS).map(|number| put(format!("k{number:05}"), 1));
         let large = (0..10).map(|number| put(format!("large{number}"), 2 << 20));
         let puts: Vec<Command> = keys.chain(large).map(|put| Body::Put(put).into()).collect();

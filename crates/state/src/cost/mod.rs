@@ -162,7 +162,7 @@ mod tests {
     fn long_acls_make_zookeeper_commands_expensive() {
         use quorate_zookeeper::{Acl, Caller, Id, Write};
         let options = Options { value_cache_bytes: 0 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let command = |writes| {
             let write = quorate_zookeeper::Command::Write { caller: Caller::default(), writes };
             Command::from(Body::Zookeeper(write.encode().into()))
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn scripts_and_large_batches_are_expensive() {
         let options = Options { value_cache_bytes: 1 << 20 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let is_expensive = |body: Body| state.is_expensive([(&Command::from(body), true)]);
 
         // A batch of large items.

@@ -19,7 +19,7 @@ use quorate_storage::memory::Memory;
 use quorate_zookeeper as zookeeper;
 
 use crate::level::{V0_7, V0_8};
-use crate::testing::{OPTIONS, delete, own, plain_entry, put};
+use crate::testing::{OPTIONS, delete, own, put};
 use crate::{ApplyOptions, CommittedEntry, Import, ImportOptions, SnapshotReader, State};
 
 fn redis(line: &str) -> Command {
@@ -149,7 +149,7 @@ fn different_changes_give_different_digests_for_good() {
 fn different_entries_give_different_digests_even_without_changes() {
     let with_proposal = ["one", "other"].map(|payload| {
         let mut state = State::latest();
-        let entry = plain_entry(state.next_position(), 1, []);
+        let entry = state.next_entry(1, []);
         let entry = CommittedEntry { payload: payload.into(), ..entry };
         state.apply(entry, ApplyOptions::default()).unwrap();
         state.digest()
@@ -178,8 +178,7 @@ fn restarts_snapshots_readers_and_background_work_leave_the_digest_equal() {
         }
         // This member has no client that awaits the result.
         let unawaited = commands.iter().map(|command| (command, false));
-        let entry = plain_entry(restarted.next_position(), time_ms, unawaited);
-        let entry = CommittedEntry { time_of_day_ms: time_ms, ..entry };
+        let entry = restarted.next_entry(time_ms, unawaited);
         restarted.apply(entry, ApplyOptions::default()).unwrap();
         restarted = restarted.reopened();
         copied = copied.copied();

@@ -590,7 +590,7 @@ mod tests {
 
     fn state_of_one() -> State {
         let options = Options { value_cache_bytes: 0 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
         let commands = [Command::from(Body::Put(put))];
         state.run_entry(Position { index: 1, term: 1, leader: 1 }, 0, &commands).unwrap();
@@ -622,7 +622,7 @@ mod tests {
     fn oversized_response_has_no_pairs_but_their_size() {
         for value_cache_bytes in [0, 1 << 20] {
             let options = Options { value_cache_bytes };
-            let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+            let mut state = State::latest_in(Arc::new(Memory::new()), options);
             for (index, key) in ["a", "b", "c", "d"].iter().enumerate() {
                 put(&mut state, index as u64 + 1, key, 1000);
             }

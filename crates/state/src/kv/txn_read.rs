@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn compared_value_survives_compaction_until_it_is_read() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(memory.clone(), Options { value_cache_bytes: 0 }).unwrap();
+        let mut state = State::latest_in(memory.clone(), Options { value_cache_bytes: 0 });
         apply(&mut state, 1, &[put("k", "old")]);
         let compare = Compare {
             key: "k".into(),
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn failed_compare_is_final() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(memory.clone(), Options { value_cache_bytes: 0 }).unwrap();
+        let mut state = State::latest_in(memory.clone(), Options { value_cache_bytes: 0 });
         let keys: Vec<_> =
             (0..=RANGE_STEP_KEYS_MAX).map(|key| put(&format!("k{key}"), "v")).collect();
         apply(&mut state, 1, &keys);
@@ -271,7 +271,7 @@ mod tests {
     fn steps_see_one_revision() {
         let memory = Arc::new(Memory::new());
         let options = Options { value_cache_bytes: 1 << 20 };
-        let mut state = State::open(memory.clone(), options).unwrap();
+        let mut state = State::latest_in(memory.clone(), options);
         let keys = 3 * RANGE_STEP_KEYS_MAX / 2;
         let puts: Vec<_> = (0..keys).map(|key| put(&format!("k{key:06}"), "v")).collect();
         apply(&mut state, 1, &puts);

@@ -475,8 +475,8 @@ mod tests {
 
     use super::*;
     use crate::response::{OpResult, Response, TxnOpResult, TxnResult};
-    use crate::testing::{plain_entry, put};
-    use crate::{ApplyOptions, Options, Position};
+    use crate::testing::put;
+    use crate::{ApplyOptions, Options};
     use quorate_proto::etcdserverpb::request_op::Request;
     use quorate_proto::etcdserverpb::{RequestOp, TxnRequest};
     use quorate_proto::quorate::command::command::Body;
@@ -487,7 +487,7 @@ mod tests {
     #[test]
     fn response_size_is_limited() {
         let options = Options { value_cache_bytes: 1 << 20 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let mut pending = PendingWrites::default();
         let mut txn = WriteTxn::new(&mut state, &mut pending);
         let value = Bytes::from(vec![b'v'; 1000]);
@@ -529,7 +529,7 @@ mod tests {
             let request = PutRequest { key: key.into(), prev_kv: true, ..Default::default() };
             Command::from(Body::Put(request))
         });
-        let entry = plain_entry(state.next_position(), 1, commands.iter().map(|it| (it, true)));
+        let entry = state.next_entry(1, commands.iter().map(|it| (it, true)));
         let options = ApplyOptions { result_bytes_max, ..ApplyOptions::default() };
         for applied in state.apply(entry, options).unwrap() {
             let Ok(Response::Operation(OpResult::Put(result))) = applied.outcome else { panic!() };
@@ -564,10 +564,9 @@ mod tests {
         ];
         let apply = |is_awaited| {
             let options = Options { value_cache_bytes: 1 << 20 };
-            let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
-            let at = Position { index: 1, term: 1, leader: 1 };
+            let mut state = State::latest_in(Arc::new(Memory::new()), options);
             let commands = commands.iter().map(|command| (command, is_awaited));
-            state.apply(plain_entry(at, 1, commands), ApplyOptions::default()).unwrap()
+            state.apply(state.next_entry(1, commands), ApplyOptions::default()).unwrap()
         };
         let (mut awaited, mut unread) = (apply(true), apply(false));
         let found = format!("{:?}", awaited[2].outcome);

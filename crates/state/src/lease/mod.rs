@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn leases_of_one_millisecond_are_ordered_by_grant_and_renewal() {
         let options = Options { value_cache_bytes: 0 };
-        let mut state = State::open(Arc::new(Memory::new()), options).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), options);
         let grant = |id| Body::LeaseGrant(LeaseGrantRequest { id, ttl: 30 });
         let renew = |id| Body::LeaseRenew(LeaseRenew { ids: vec![id] });
         let shorter = Body::LeaseGrant(LeaseGrantRequest { id: 9, ttl: 10 });

@@ -289,7 +289,7 @@ mod tests {
         let backend = Arc::new(Memory::new());
         let leases = 1500;
         let bytes_max = 20_000;
-        let mut state = open(&backend);
+        let mut state = State::latest_in(backend.clone(), Options { value_cache_bytes: 0 });
         let mut clock_ms = 1000;
         let mut folds = 0;
         let mut keys_max = 0;
@@ -320,7 +320,7 @@ mod tests {
     #[test]
     fn regularly_renewed_lease_is_rarely_written() {
         let backend = Arc::new(Memory::new());
-        let mut state = open(&backend);
+        let mut state = State::latest_in(backend.clone(), Options { value_cache_bytes: 0 });
         let ids: Vec<i64> = (1..=1000).collect();
         let grant = |&id: &i64| Body::LeaseGrant(LeaseGrantRequest { id, ttl: 10 });
         apply(&mut state, 0, ids.iter().map(grant).collect());

@@ -48,7 +48,7 @@ fn verdict(applied: &Applied) -> String {
 }
 
 fn entry(state: &mut State, limits: Limits, commands: &[Command]) -> Vec<String> {
-    state.run_within(Some(limits), 1, commands).iter().map(verdict).collect()
+    state.run_within(limits, 1, commands).iter().map(verdict).collect()
 }
 
 fn one(state: &mut State, limits: Limits, command: Command) -> String {

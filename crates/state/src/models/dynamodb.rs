@@ -127,7 +127,7 @@ fn denied() -> Error {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_dynamodb::{AccessKey, Call, Request};
+    use quorate_dynamodb::{AccessKey, Call, Envelope, Request};
     use quorate_proto::etcdserverpb::{
         AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
     };
@@ -148,6 +148,8 @@ mod tests {
     fn write(state: &mut State, operation: &str, body: &str) {
         let Request::Write(write) = parse(operation, body) else { panic!("{operation} writes") };
         let (command, _) = write.prepare(state.dynamodb()).unwrap();
+        let envelope = Envelope { unix_ms: 1_000_000, stream_bytes_max: u64::MAX, is_full: false };
+        let command = command.with_envelope(Some(envelope));
         let index = state.applied().map_or(1, |at| at.index + 1);
         let at = Position { index, term: 1, leader: 1 };
         let command = Body::Dynamodb(command.encode().into()).into();
@@ -174,7 +176,7 @@ mod tests {
         const ID: &[u8; 20] = b"QKABCDEFGHIJKLMNOPQR";
         let id = || str::from_utf8(ID).unwrap().to_owned();
         let name = || "root".to_owned();
-        let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), OPTIONS);
         let apply = |state: &mut State, command: command::Command| {
             let index = state.applied().map_or(1, |at| at.index + 1);
             let at = Position { index, term: 1, leader: 1 };
@@ -212,7 +214,7 @@ mod tests {
 
     #[test]
     fn conditions_that_search_large_items_are_expensive() {
-        let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), OPTIONS);
         let table = r#"{"TableName": "table", "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
             "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
             "BillingMode": "PAY_PER_REQUEST"}"#;
@@ -261,7 +263,7 @@ mod tests {
     #[test]
     fn items_and_streams_survive_restart_and_snapshot() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(memory.clone(), OPTIONS).unwrap();
+        let mut state = State::latest_in(memory.clone(), OPTIONS);
         let create = r#"{"TableName": "things", "BillingMode": "PAY_PER_REQUEST",
             "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
             "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],

@@ -14,7 +14,7 @@ use quorate_proto::quorate::command::command::Body;
 
 use super::table::{PAGE_BYTES_MAX, REQUESTS_MAX, RESPONSES_BYTES_MAX};
 use super::*;
-use crate::testing::{by, delete, plain_entry, put};
+use crate::testing::{by, delete, put};
 use crate::{Applied, ApplyOptions, AuthError, Repeated};
 
 const LIFETIME_MS: u64 = REQUEST_ID_SECONDS as u64 * 1000;
@@ -47,7 +47,7 @@ fn run_elsewhere(state: &mut State, command: &Command) {
 }
 
 fn run_short_of_memory(state: &mut State, command: &Command, is_awaited: bool) -> Applied {
-    let entry = plain_entry(state.next_position(), 1, [(command, is_awaited)]);
+    let entry = state.next_entry(1, [(command, is_awaited)]);
     let options = ApplyOptions { result_bytes_max: 0, ..ApplyOptions::default() };
     state.apply(entry, options).unwrap().remove(0)
 }

@@ -222,7 +222,10 @@ fn size_limit_takes_history_from_the_keys_that_use_the_space() {
 #[test]
 fn state_without_a_stamp_is_found_from_the_time_of_its_rule() {
     let mut state = State::latest();
-    state.run_at(0, &[put("a/x", "old"), put("a/x", "good")]);
+    let puts = [put("a/x", "old"), put("a/x", "good")];
+    let mut entry = state.next_entry(0, puts.iter().map(|command| (command, true)));
+    entry.time_of_day_ms = 0;
+    state.apply(entry, crate::ApplyOptions::default()).unwrap();
     state.run_at(5000, &[set("a/", 60, 0)]);
     state.run_at(7000, &[put("a/x", "bad")]);
     state.request_compaction(4);

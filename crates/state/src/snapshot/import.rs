@@ -419,7 +419,7 @@ mod tests {
     const OPTIONS: Options = Options { value_cache_bytes: 1 << 20 };
 
     fn state() -> State {
-        let mut state = State::open(Arc::new(Memory::new()), OPTIONS).unwrap();
+        let mut state = State::latest_in(Arc::new(Memory::new()), OPTIONS);
         let put = |key: &'static str, lease| {
             Body::Put(PutRequest {
                 key: key.into(),

@@ -89,7 +89,8 @@ fn a_retried_batch_is_executed_once_from_level_3_on() {
     let mut cluster = Cluster::with_table("pk S");
     let batch =
         json!({"RequestItems": {"table": [{"DeleteRequest": {"Key": {"pk": {"S": "a"}}}}]}});
-    for (call, left) in [("level 2", 0), ("level 3", 1)] {
+    for (call, envelope, left) in [("level 2", None, 0), ("level 3", cluster.envelope, 1)] {
+        cluster.envelope = envelope;
         let first = cluster.attempt("BatchWriteItem", batch.clone(), Some((call, "attempt=1")));
         put(&mut cluster, json!({"pk": "a"}));
         assert_eq!(
@@ -98,7 +99,6 @@ fn a_retried_batch_is_executed_once_from_level_3_on() {
         );
         assert_eq!(cluster.call("Scan", json!({"TableName": "table"})).unwrap()["Count"], left);
         cluster.check();
-        cluster.upgrade();
     }
 }
 

@@ -4,10 +4,9 @@
 use serde_json::{Value as Json, json};
 
 use super::streams::{arn, iterator, iterator_request, put, read, read_all, streamed};
-use super::{Cluster, Member, attributes, table};
+use super::{Cluster, Member, UNLIMITED, attributes, table};
 use crate::{Command, Envelope, ErrorKind};
 
-const UNLIMITED: Envelope = Envelope { unix_ms: 0, stream_bytes_max: u64::MAX, is_full: false };
 const FULL: ErrorKind = ErrorKind::ItemCollectionSizeLimitExceeded;
 
 /// A cluster whose table has a stream with both images.
@@ -241,11 +240,11 @@ fn tables_and_global_indexes_report_their_warm_throughput() {
     create["WarmThroughput"] = json!({"ReadUnitsPerSecond": 13_000, "WriteUnitsPerSecond": 6000});
 
     // Without an envelope, the values are not stored.
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster { envelope: None, ..Cluster::new() };
     cluster.call("CreateTable", create.clone()).unwrap();
     assert_eq!(reported(&mut cluster), [warm(12_000, 4000), warm(12_000, 4000)]);
 
-    let mut cluster = Cluster { envelope: Some(UNLIMITED), ..Cluster::new() };
+    let mut cluster = Cluster::new();
     cluster.call("CreateTable", create.clone()).unwrap();
     assert_eq!(reported(&mut cluster), [warm(13_000, 6000), warm(12_000, 5000)]);
     let more = json!({"ReadUnitsPerSecond": 20_000});

@@ -36,6 +36,9 @@ use crate::{
 /// The bytes that the storage adds to each record.
 const KEY_BYTES: usize = 20;
 
+/// An envelope whose limits no test reaches.
+const UNLIMITED: Envelope = Envelope { unix_ms: 0, stream_bytes_max: u64::MAX, is_full: false };
+
 /// A random number generator that prints its seed. Set `QUORATE_SEED` to repeat a run.
 pub(crate) fn random() -> fastrand::Rng {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -115,7 +118,7 @@ pub(crate) struct Cluster {
     pub(crate) now_ms: u64,
     /// Log entries so far.
     pub(crate) entries: usize,
-    /// The envelope of commands, without its time.
+    /// The envelope of commands, without its time. A test of the log entries of release 0.3.0 sets it to `None`.
     envelope: Option<Envelope>,
 }
 
@@ -123,7 +126,13 @@ impl Cluster {
     pub(crate) fn new() -> Cluster {
         let leader = Member::default();
         let follower = Member::default();
-        Cluster { leader, follower, now_ms: 1_700_000_000_000, entries: 0, envelope: None }
+        Cluster {
+            leader,
+            follower,
+            now_ms: 1_700_000_000_000,
+            entries: 0,
+            envelope: Some(UNLIMITED),
+        }
     }
 
     /// A cluster with one table. `key` describes the table's key, as in `pk S, sk N`.
@@ -131,11 +140,6 @@ impl Cluster {
         let mut cluster = Cluster::new();
         cluster.call("CreateTable", table("table", key)).unwrap();
         cluster
-    }
-
-    /// Raises the feature level to 3, at which commands have an envelope.
-    pub(crate) fn upgrade(&mut self) {
-        self.envelope = Some(Envelope { unix_ms: 0, stream_bytes_max: u64::MAX, is_full: false });
     }
 
     /// Puts commands into the log.

@@ -25,7 +25,6 @@ fn create(schema: &str) -> Json {
 
 fn filled() -> Cluster {
     let mut cluster = Cluster::new();
-    cluster.upgrade();
     cluster.call("CreateTable", create("HHRR")).unwrap();
     for c in TEXTS {
         for d in TEXTS {
@@ -112,10 +111,8 @@ fn invalid_conditions_and_items_are_refused() {
 }
 
 #[test]
-fn schemas_are_checked_and_need_level_3() {
+fn schemas_are_checked() {
     let mut cluster = Cluster::new();
-    cluster.refuse_invalid("CreateTable", create("HH"), "feature level 3");
-    cluster.upgrade();
     cluster.refuse_invalid("CreateTable", create("HRH"), "must precede");
     cluster.refuse_invalid("CreateTable", create("HRRRRR"), "at most 4");
     let request = create("HHHHRRRR");

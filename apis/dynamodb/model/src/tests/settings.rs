@@ -22,7 +22,6 @@ fn create() -> Json {
 #[test]
 fn encryption_and_on_demand_limits_are_reported_as_specified() {
     let mut cluster = Cluster::new();
-    cluster.upgrade();
     cluster.call("CreateTable", create()).unwrap();
     let table = describe(&mut cluster);
     let key = "arn:aws:kms:us-east-1:000000000000:alias/aws/dynamodb";
@@ -49,19 +48,18 @@ fn encryption_and_on_demand_limits_are_reported_as_specified() {
 }
 
 #[test]
-fn point_in_time_recovery_is_reported_from_level_3_on() {
+fn point_in_time_recovery_is_reported() {
     let request = |table: &str, is_enabled: bool, days: Json| {
         json!({"TableName": table, "PointInTimeRecoverySpecification":
             {"PointInTimeRecoveryEnabled": is_enabled, "RecoveryPeriodInDays": days}})
     };
     let operation = "UpdateContinuousBackups";
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster { envelope: None, ..Cluster::new() };
     // Release 0.3.0 accepts and ignores the other settings.
     cluster.call("CreateTable", create()).unwrap();
     assert_eq!(describe(&mut cluster)["SSEDescription"], Json::Null);
-    cluster.refuse_invalid(operation, request("table", true, Json::Null), "feature level 3");
 
-    cluster.upgrade();
+    cluster.envelope = Some(super::UNLIMITED);
     for (is_enabled, days, reported) in
         [(true, Json::Null, json!(35)), (true, json!(7), json!(7)), (false, Json::Null, Json::Null)]
     {

@@ -314,6 +314,7 @@ mod tests {
     use bytes::Bytes;
 
     use crate::Keyspace;
+    use crate::entry::BeginEntry as _;
     use crate::reply::{Data, Reply};
 
     fn members(reply: Reply) -> Vec<Data> {
@@ -328,7 +329,7 @@ mod tests {
     fn many_sets_are_combined_in_the_order_of_their_members() {
         const SETS: usize = 4000;
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let mut call = |words: &[String]| {
             let words: Vec<Bytes> = words.iter().cloned().map(Bytes::from).collect();
             space.work(0).call(&words)

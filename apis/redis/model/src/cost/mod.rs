@@ -190,6 +190,7 @@ fn skips_expired_fields(spec: &Spec) -> bool {
 mod tests {
 
     use super::*;
+    use crate::entry::BeginEntry as _;
 
     use crate::{Keyspace, command};
 
@@ -200,6 +201,7 @@ mod tests {
             line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
         };
         let mut space = Keyspace::default();
+        // Scripts are charged by estimates only in old entries, which have no limits.
         space.begin(1000, 7, false);
         let all = |pair: &dyn Fn(u32) -> String| (0..5000).map(pair).collect::<String>();
         for line in [
@@ -265,7 +267,7 @@ mod tests {
             line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
         };
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let members: String = (0..10_000).map(|number| format!(" {number}")).collect();
         space.work(3).call(&words(&format!("sadd s{members}")));
         space.work(3).call(&words("setbit text 400000000 1"));

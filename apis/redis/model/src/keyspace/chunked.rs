@@ -256,13 +256,14 @@ impl Chunked {
 mod tests {
     use bytes::Bytes;
 
+    use crate::entry::BeginEntry as _;
     use crate::reply::Reply;
     use crate::{Keyspace, Rules};
 
     /// Applies a command in a log entry of its own. Returns the reply and the size of the written records.
     fn call(space: &mut Keyspace, line: &str) -> (Reply, usize) {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let reply = space.work(0).call(&words);
         let (journal, _) = space.finish();
         (reply, journal.added.iter().map(|(_, record)| record.len()).sum())
@@ -302,7 +303,7 @@ mod tests {
     #[test]
     fn scripts_write_no_longer_strings_than_clients() {
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let script =
             "local half = string.rep('a', 33600000) return redis.call('set', 'k', half .. half)";
         let reply = space.work(0).call(&["eval", script, "0"].map(Bytes::from));

@@ -197,6 +197,7 @@ impl Work<'_> {
 mod tests {
     use super::*;
     use crate::Rules;
+    use crate::entry::BeginEntry as _;
     use crate::reply::{Error, Reply};
 
     fn words(text: &str) -> Vec<Bytes> {
@@ -204,7 +205,7 @@ mod tests {
     }
 
     fn execute(space: &mut Keyspace, text: &str) -> Reply {
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let reply = space.work(0).call(&words(text));
         let _ = space.finish();
         reply
@@ -274,7 +275,7 @@ mod tests {
             assert_eq!(refused(&execute(&mut space, &freq)), !is_lfu);
             space.set_rules(Rules::Level1);
             assert!(refused(&execute(&mut space, &freq)) && !refused(&execute(&mut space, &idle)));
-            space.set_rules(Rules::Level2);
+            space.set_rules(Rules::default());
         }
     }
 
@@ -286,7 +287,7 @@ mod tests {
         assert!(chosen.len() >= 10 && chosen.iter().all(|it| it.bytes > 100));
         let name = chosen[0].name.escape_ascii().to_string();
         execute(&mut space, &format!("set {name} again"));
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         chosen.iter().for_each(|it| space.work(0).evict_unchanged(&it.name, it.version));
         let _ = space.finish();
         let stays = chosen.iter().filter(|it| space.view(0, 1000, 0, 0).version(&it.name) != 0);

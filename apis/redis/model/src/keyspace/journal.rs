@@ -169,13 +169,14 @@ pub(crate) fn part_head(owner: u64, number: u64) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entry::BeginEntry as _;
 
     /// Regression test: a MULTI with a million changes kept a record for each change until the log entry was finished.
     #[test]
     fn repeated_changes_in_one_entry_write_one_record() {
         let mut space = crate::Keyspace::default();
         let mut counted = |times| {
-            space.begin(1000, 7, false);
+            space.begin_entry(1000, 7, false);
             for _ in 0..times {
                 space.work(0).call(&[b"incr"[..].into(), b"counter"[..].into()]);
                 space.work(0).call(&[b"append"[..].into(), b"text"[..].into(), b"more"[..].into()]);

@@ -75,6 +75,7 @@ impl View<'_> {
 mod tests {
     use super::*;
     use crate::Keyspace;
+    use crate::entry::BeginEntry as _;
 
     #[test]
     fn commands_of_scripts_are_counted() {
@@ -83,7 +84,7 @@ mod tests {
             "redis.call('set', 'k', 'v') return redis.call('lpush', 'k', 'v')",
             "redis.pcall('get') redis.pcall('incr', 'k') error('another one')",
         ] {
-            space.begin(1000, 7, false);
+            space.begin_entry(1000, 7, false);
             space.work(0).call(&[Bytes::from("eval"), Bytes::from(script), Bytes::from("0")]);
             drop(space.finish());
         }

@@ -269,6 +269,7 @@ mod tests {
 
     use super::*;
     use crate::Loader;
+    use crate::entry::BeginEntry as _;
     use crate::reply::Reply;
 
     fn words(text: &str) -> Vec<Bytes> {
@@ -279,12 +280,12 @@ mod tests {
     #[test]
     fn write_removes_only_a_few_expired_keys() {
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         for number in 0..500 {
             space.work(0).call(&words(&format!("set key:{number} v px 100")));
         }
         let _ = space.finish();
-        space.begin(2000, 7, false);
+        space.begin_entry(2000, 7, false);
         space.work(0).call(&words("set other v"));
         let left = space.keys(0).0;
         assert!((480..500).contains(&left), "{left} are left");
@@ -295,7 +296,7 @@ mod tests {
     #[test]
     fn expired_keys_are_found_in_every_database() {
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         space.work(3).call(&words("set k v px 100"));
         let _ = space.finish();
         let is_late = |clock_ms| {
@@ -312,7 +313,7 @@ mod tests {
     fn missing_key_shows_that_it_existed() {
         let mut space = Keyspace::default();
         let execute = |space: &mut Keyspace, at_ms: u64, line: &str| {
-            space.begin(at_ms, 7, false);
+            space.begin_entry(at_ms, 7, false);
             space.work(0).call(&words(line));
             let _ = space.finish();
         };
@@ -334,7 +335,7 @@ mod tests {
             assert_eq!(existed(&space, seen), [false, false], "{lines:?}");
         }
         // A key that was written before WATCH is swapped in from another database, and then deleted.
-        space.begin(1400, 7, false);
+        space.begin_entry(1400, 7, false);
         space.work(1).call(&words("set k 1"));
         let _ = space.finish();
         seen = space.view(0, 1400, 1400, 0).newest();
@@ -355,7 +356,7 @@ mod tests {
         const DAY_MS: u64 = 86_400_000;
         let mut space = Keyspace::default();
         let say = |space: &mut Keyspace, at_ms: u64, unix_ms: u64, line: &str| {
-            space.begin(at_ms, 7, false);
+            space.begin_entry(at_ms, 7, false);
             space.set_time_of_day(unix_ms, 0);
             let reply = space.work(0).call(&words(line));
             let _ = space.finish();
@@ -374,7 +375,7 @@ mod tests {
         assert_eq!(until, Reply::Integer(day.cast_signed()));
         assert_eq!(say(&mut space, 2000, 3 * DAY_MS, "pttl lock"), Reply::Integer(4000));
         // An outage of two days counts towards the expiry of keys.
-        space.begin(2000, 7, false);
+        space.begin_entry(2000, 7, false);
         space.set_time_of_day(5 * DAY_MS, u64::MAX);
         let _ = space.finish();
         assert_eq!(

@@ -248,7 +248,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::UNUSED;
-    use crate::{Keyspace, Rules};
+    use crate::Keyspace;
+    use crate::entry::BeginEntry as _;
 
     #[test]
     fn patched_lua_is_linked() {
@@ -261,7 +262,7 @@ mod tests {
         let mut space = Keyspace::default();
         space.set_script_steps(100_000);
         let mut run = |number: u32| {
-            space.begin(1000, 7, false);
+            space.begin_entry(1000, 7, false);
             let words = ["eval".to_owned(), format!("return {number}"), "0".to_owned()];
             space.work(0).call(&words.map(Bytes::from));
             UNUSED.with_borrow(Vec::len)
@@ -282,9 +283,8 @@ mod tests {
         let run = |script: &str| {
             UNUSED.take();
             let mut space = Keyspace::default();
-            space.set_rules(Rules::Level2);
             space.set_script_steps(100_000);
-            space.begin(1000, 7, false);
+            space.begin_entry(1000, 7, false);
             let mut reply = None;
             for _ in 0..10 {
                 let words = ["eval", script, "1", "k", "v"].map(str::to_owned).map(Bytes::from);

@@ -333,12 +333,13 @@ fn check_flags(work: &mut Work<'_>, script: &Script<'_>, program: &Program) -> R
 mod tests {
     use super::*;
     use crate::Keyspace;
+    use crate::entry::BeginEntry as _;
 
     /// Regression: scripts could take 1.3 GB, and EVAL evicted the scripts of SCRIPT LOAD.
     #[test]
     fn full_store_forgets_evaluated_scripts_first() {
         let mut space = Keyspace::default();
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let mut work = space.work(0);
         let source = vec![b'x'; SOURCE_BYTES_MAX];
         remember(&mut work, "loaded", b"return 1", Origin::Load);

@@ -6,11 +6,13 @@ use quorate_redis::reply::{Error, Reply};
 use quorate_redis::resp::Version;
 use quorate_redis::{Keyspace, Rules};
 
+use crate::entry::BeginEntry as _;
+
 /// Executes commands in one log entry, and returns the last reply.
 fn last(rules: Rules, commands: &[&[&str]]) -> Reply {
     let mut space = Keyspace::default();
     space.set_rules(rules);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let mut reply = Reply::Null;
     for command in commands {
         let words = command.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
@@ -25,12 +27,16 @@ fn check(lines: &[&str], before: &Reply, corrected: &Reply) {
     let commands: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
     let commands: Vec<&[&str]> = commands.iter().map(|words| &words[..]).collect();
     assert_eq!(last(Rules::Level1, &commands), *before, "{lines:?} at level 1");
-    assert_eq!(last(Rules::Level2, &commands), *corrected, "{lines:?}");
+    for rules in [Rules::Level2, Rules::default()] {
+        assert_eq!(last(rules, &commands), *corrected, "{lines:?} by {rules:?}");
+    }
 }
 
 #[track_caller]
 fn check_script(script: &str, before: &Reply, corrected: &Reply) {
-    for (rules, expected) in [(Rules::Level1, before), (Rules::Level2, corrected)] {
+    for (rules, expected) in
+        [(Rules::Level1, before), (Rules::Level2, corrected), (Rules::default(), corrected)]
+    {
         assert_eq!(last(rules, &[&["eval", script, "0"]]), *expected, "{script} by {rules:?}");
     }
 }
@@ -213,7 +219,7 @@ fn scripts_may_not_block_on_streams() {
         let text = format!("ERR {name} command is not allowed with BLOCK option from scripts");
         let refusal = Reply::Error(Error(text.into()));
         for block in ["0", "'x'"] {
-            assert_eq!(last(Rules::Level2, &[&["eval", &call(block), "0"]]), refusal, "{name}");
+            assert_eq!(last(Rules::default(), &[&["eval", &call(block), "0"]]), refusal, "{name}");
         }
     }
     let read = "return redis.pcall('xread','block',0,'streams','s','9')";
@@ -229,7 +235,9 @@ fn numbers_to_sort_may_begin_with_blanks() {
         (" ", &refusal),
         ("1 ", &refusal),
     ] {
-        for (rules, expected) in [(Rules::Level1, &refusal), (Rules::Level2, corrected)] {
+        for (rules, expected) in
+            [(Rules::Level1, &refusal), (Rules::Level2, corrected), (Rules::default(), corrected)]
+        {
             let reply = last(rules, &[&["rpush", "l", "2", element], &["sort", "l"]]);
             assert_eq!(reply, *expected, "{element:?} by {rules:?}");
         }
@@ -281,7 +289,7 @@ fn searches_may_begin_at_position_0() {
 fn errors_of_iterators_have_the_line_of_the_script() {
     let script = "local _, text = pcall(function()\nfor _ in string.gmatch('a', '[') do end end) return text";
     let expected = Reply::text("user_script:2: malformed pattern (missing ']')");
-    assert_eq!(last(Rules::Level2, &[&["eval", script, "0"]]), expected);
+    assert_eq!(last(Rules::default(), &[&["eval", script, "0"]]), expected);
 }
 
 #[test]
@@ -313,7 +321,7 @@ fn messages_of_scripts_keep_their_bytes() {
         ("error({err='X \\255'})", b"-X \xff script: "),
     ] {
         let mut written = Vec::new();
-        Version::Resp3.write(&last(Rules::Level2, &[&["eval", script, "0"]]), &mut written);
+        Version::Resp3.write(&last(Rules::default(), &[&["eval", script, "0"]]), &mut written);
         assert!(written.starts_with(line), "{script}: {}", written.escape_ascii());
     }
 }
@@ -357,7 +365,7 @@ fn tables_may_be_keys_of_tables() {
     let refused = last(Rules::Level1, &[&["eval", script, "0"]]);
     assert!(format!("{refused:?}").contains("keys of type table have no order"), "{refused:?}");
     for _ in 0..3 {
-        let reply = last(Rules::Level2, &[&["eval", script, "0"], &["eval", script, "0"]]);
+        let reply = last(Rules::default(), &[&["eval", script, "0"], &["eval", script, "0"]]);
         assert_eq!(reply, Reply::text("ntk123456789ntk123456789"));
     }
 }
@@ -386,7 +394,9 @@ fn only_errors_of_commands_have_their_own_code() {
 fn lag_of_a_group_is_what_remains_to_be_read() {
     let create = "xgroup create s g 0 mkstream";
     let lag = |commands: &[&str], before: i64, corrected: i64| {
-        for (rules, expected) in [(Rules::Level1, before), (Rules::Level2, corrected)] {
+        for (rules, expected) in
+            [(Rules::Level1, before), (Rules::Level2, corrected), (Rules::default(), corrected)]
+        {
             let lines = [&[create], commands, &["xinfo groups s"]].concat();
             let words: Vec<Vec<&str>> =
                 lines.iter().map(|line| line.split(' ').collect()).collect();

@@ -8,7 +8,7 @@ use quorate_redis::cost::TimeEstimate;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, KeyspaceLimits};
 
-use crate::limits::AMPLE;
+use crate::entry::{AMPLE, BeginEntry as _};
 
 /// The number of elements of each collection.
 const ELEMENTS: usize = 4000;
@@ -235,7 +235,7 @@ impl Database {
     /// Executes a command as a log entry. Returns its reply and the number of records that it has written or removed.
     fn execute(&mut self, words: &[Bytes]) -> (Reply, usize) {
         self.entries += 1;
-        self.space.begin(1000 + self.entries, self.entries, false);
+        self.space.begin_entry(1000 + self.entries, self.entries, false);
         let reply = self.space.work(0).call(words);
         assert!(!matches!(reply, Reply::Error(_)), "{words:?}: {reply:?}");
         let (journal, _) = self.space.finish();
@@ -347,10 +347,9 @@ fn command_with_much_work_is_stopped_by_each_limit() {
         ] {
             let space = &mut database.space;
             let before = space.memory_bytes();
-            space.begin(1000 + database.entries, 7, false);
+            space.begin_entry(1000 + database.entries, 7, false);
             space.set_limits(Some(limits));
             let reply = space.work(0).call(&words);
-            space.set_limits(None);
             let records = space.finish().0.added.len();
             assert!(elements(&reply) + records <= FREE_MAX, "{words:?} within {limits:?}");
             if matches!(reply, Reply::Error(_)) {

@@ -8,6 +8,8 @@ use quorate_data_model::Slot;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, Loader, Rules};
 
+use crate::entry::BeginEntry as _;
+
 /// The number of elements: enough for about eighty rows, each with its own record.
 const MANY: usize = 10_000;
 
@@ -21,7 +23,7 @@ struct Disk {
 impl Disk {
     /// Executes commands in one log entry, and returns the last reply with the size of the written records.
     fn call(&mut self, lines: &[String]) -> (Reply, usize) {
-        self.space.begin(1_000_000, 7, true);
+        self.space.begin_entry(1_000_000, 7, true);
         let mut reply = Reply::Null;
         for line in lines {
             let words = line.split(' ').map(|word| Bytes::from(word.to_owned()));
@@ -79,14 +81,14 @@ fn scattered_deletions_write_few_bytes() {
     };
     let written_whole = written(Rules::Level1);
     assert!(written_whole.iter().all(|bytes| *bytes > 2 * MANY), "{written_whole:?}");
-    let written = written(Rules::Level2);
+    let written = written(Rules::default());
     assert!(written.iter().all(|bytes| *bytes < 3000), "{written:?}");
 }
 
 #[test]
 #[ignore = "slow"]
 fn deleted_elements_stay_deleted_after_a_restart() {
-    let mut disk = filled(Rules::Level2);
+    let mut disk = filled(Rules::default());
     let mut random = fastrand::Rng::with_seed(5);
     for round in 0..30 {
         let ids: String = (0..300).map(|_| format!(" {}-0", random.usize(1..=MANY))).collect();
@@ -115,7 +117,6 @@ fn deleted_elements_stay_deleted_after_a_restart() {
 fn large_deleted_elements_leave_the_disk() {
     const LARGE: usize = 100_000;
     let mut disk = Disk::default();
-    disk.space.set_rules(Rules::Level2);
     for number in 1..=20 {
         let small = (1..50).map(|at| format!("xadd stream {number}-{at} field small"));
         let large = format!("xadd stream {number}-50 field {}", "x".repeat(LARGE));

@@ -19,6 +19,7 @@ use quorate_data_model::Slot;
 use quorate_redis::resp::Version;
 use quorate_redis::{Garbage, Keyspace, Loader};
 
+use crate::entry::BeginEntry as _;
 use crate::shapes::{Shapes, growth};
 
 /// A reply in a comparable form.
@@ -101,7 +102,7 @@ struct Ours {
 
 impl Ours {
     fn call(&mut self, args: &[Bytes], now_ms: u64, version: Version) -> Tree {
-        self.space.begin(now_ms, 7, self.held.is_some());
+        self.space.begin_entry(now_ms, 7, self.held.is_some());
         let reply = self.space.work(0).call(args);
         let (journal, _) = self.space.finish();
         let is_there = |slot: &Slot| self.disk.contains_key(slot);

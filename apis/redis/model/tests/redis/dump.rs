@@ -11,6 +11,8 @@ use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Keyspace, Rules};
 
+use crate::entry::BeginEntry as _;
+
 /// Payloads that DUMP returned on Redis 7.0.15, for keys in each of its encodings. The hashes whose fields expire are
 /// from Redis 7.4.
 const DUMPED: &[(&str, &str)] = &[
@@ -122,7 +124,7 @@ fn payloads() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
 
 fn restored() -> Keyspace {
     let mut space = Keyspace::default();
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     for (name, payload) in payloads() {
         assert_eq!(restore(&mut space, name, "", &payload), Reply::OK, "{name}");
     }
@@ -160,7 +162,7 @@ fn current_payloads_need_level_4() {
     ] {
         let mut space = Keyspace::default();
         space.set_rules(Rules::Level3);
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         assert!(
             flat(&restore(&mut space, "k", "", &from_hex(hex))).contains("version or checksum")
         );
@@ -216,7 +218,7 @@ fn forged_payloads_do_no_harm() {
     let mut random = fastrand::Rng::with_seed(seed);
     let payloads: Vec<_> = payloads().collect();
     let mut space = Keyspace::default();
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let mut accepted = 0;
     for _ in 0..20_000 {
         let (_, payload) = &payloads[random.usize(..payloads.len())];
@@ -246,7 +248,7 @@ fn forged_payloads_do_no_harm() {
 fn earlier_releases_refuse_it_and_so_does_their_level() {
     let mut space = Keyspace::default();
     space.set_rules(Rules::Level1);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let reply = flat(&space.work(0).call(&words("dump a")));
     assert!(reply.contains("ERR unknown command 'dump'"), "{reply}");
 }
@@ -257,7 +259,7 @@ fn earlier_releases_refuse_it_and_so_does_their_level() {
 fn idle_times_of_pending_entries_survive_on_clusters_with_other_clocks() {
     const UNIX_MS: u64 = 1_700_000_000_000;
     let call = |space: &mut Keyspace, (clock_ms, unix_ms): (u64, u64), line: &[Bytes]| {
-        space.begin(clock_ms, 7, false);
+        space.begin_entry(clock_ms, 7, false);
         space.set_time_of_day(unix_ms, 0);
         let reply = space.work(0).call(line);
         let _ = space.finish();

@@ -15,6 +15,8 @@ use std::net::TcpStream;
 use bytes::Bytes;
 use quorate_redis::{Keyspace, Notice};
 
+use crate::entry::BeginEntry as _;
+
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/events.txt");
 const ENABLE: &str = "config set notify-keyspace-events EAmn";
 
@@ -50,7 +52,7 @@ fn ours(script: &str) -> String {
     let mut now_ms = 1000;
     let mut events_of = |line: &str| {
         now_ms += 1;
-        space.begin(now_ms, 7, false);
+        space.begin_entry(now_ms, 7, false);
         space.work(0).call(&words(line));
         let (_, notices) = space.finish();
         let event = |notice| match notice {

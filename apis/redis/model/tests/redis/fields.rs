@@ -11,6 +11,7 @@ use quorate_redis::reply::Reply;
 use quorate_redis::{Garbage, Keyspace, Loader, Notice, Rules, Tracker};
 
 use crate::dump::flat;
+use crate::entry::BeginEntry as _;
 
 fn words(line: &str) -> Vec<Bytes> {
     line.split_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
@@ -31,7 +32,7 @@ struct Member {
 impl Member {
     /// Applies a log entry.
     fn entry<T>(&mut self, apply: impl FnOnce(&mut Keyspace) -> T) -> T {
-        self.space.begin(self.now_ms, 7, false);
+        self.space.begin_entry(self.now_ms, 7, false);
         let result = apply(&mut self.space);
         let (journal, notices) = self.space.finish();
         self.notices = notices;

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorate_redis::{Keyspace, Rules, SCRIPT_STACK_BYTES};
 
+use crate::entry::BeginEntry as _;
+
 const FUNCTIONS: &str = "assert error getfenv getmetatable ipairs load loadstring next pairs pcall \
     rawequal rawget rawset select setfenv setmetatable tonumber tostring type unpack xpcall \
     coroutine.create coroutine.resume coroutine.running coroutine.status coroutine.wrap coroutine.yield \
@@ -117,7 +119,7 @@ fn outcome(rules: Rules, script: &str) -> String {
     let mut space = Keyspace::default();
     space.set_rules(rules);
     space.set_script_steps(100_000);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let reply = space.work(0).call(&["eval", script, "0"].map(|word| Bytes::from(word.to_owned())));
     let commands = space.view(0, 1000, 1000, 0).script_stats().commands;
     format!("{reply:?} {commands:?} {}", space.entry_steps())

@@ -8,6 +8,8 @@ use quorate_data_model::Slot;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Garbage, Keyspace, Loader, Notice};
 
+use crate::entry::BeginEntry as _;
+
 /// Too many entries to fit into the key's own record.
 const MANY: usize = 500;
 
@@ -24,7 +26,7 @@ fn words(line: &str) -> Vec<Bytes> {
 impl Disk {
     fn call(&mut self, line: &str) -> Reply {
         let words = words(line);
-        self.space.begin(1_000_000, 7, false);
+        self.space.begin_entry(1_000_000, 7, false);
         let reply = self.space.work(0).call(&words);
         let (journal, _) = self.space.finish();
         self.records.extend(journal.added);
@@ -122,7 +124,7 @@ fn blocked_consumers_are_woken_when_their_stream_is_gone() {
     for command in ["del s", "rename s t", "renamenx s t", "move s 1", "set s text"] {
         let mut disk = Disk::default();
         disk.call("xgroup create s g 0 mkstream");
-        disk.space.begin(1_000_000, 7, false);
+        disk.space.begin_entry(1_000_000, 7, false);
         disk.space.work(0).call(&words(command));
         let woken = Notice::Ready { database: 0, key: (&b"s"[..]).into(), is_for_all: true };
         assert!(disk.space.finish().1.contains(&woken), "{command}");
@@ -133,7 +135,7 @@ fn blocked_consumers_are_woken_when_their_stream_is_gone() {
 fn blocked_clients_are_woken_by_a_flush() {
     let mut disk = Disk::default();
     disk.call("xgroup create s g 0 mkstream");
-    disk.space.begin(1_000_000, 7, false);
+    disk.space.begin_entry(1_000_000, 7, false);
     disk.space.work(0).call(&words("flushall"));
     assert!(disk.space.finish().1.contains(&Notice::Swapped));
 }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Keyspace, Rules};
 
+use crate::entry::BeginEntry as _;
+
 const SCRIPTS: [&str; 29] = [
     "local t = {1} for i = 1, 40 do t = {t, t} end return t",
     "local t = {1} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
@@ -55,15 +57,16 @@ fn space(rules: Rules) -> Keyspace {
     if rules >= Rules::Level2 {
         space.set_script_steps(3_000_000);
     }
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     space
 }
 
 #[test]
 #[ignore = "slow"]
 fn hostile_scripts_end_identically_on_all_members() {
-    let all = SCRIPTS.iter().flat_map(|it| [(it, Rules::Level1), (it, Rules::Level2)]);
-    for (script, rules) in all.chain(SLOW.iter().map(|it| (it, Rules::Level2))) {
+    let all =
+        SCRIPTS.iter().chain(&SLOW).flat_map(|it| [(it, Rules::Level2), (it, Rules::default())]);
+    for (script, rules) in all.chain(SCRIPTS.iter().map(|it| (it, Rules::Level1))) {
         let run = || {
             let mut space = space(rules);
             let words = ["eval", script, "0"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
@@ -92,7 +95,7 @@ fn text_that_a_reply_repeats_counts_each_time() {
                  for i = 1, {count} do all[i] = one end return all"
             );
             let mut space = Keyspace::default();
-            space.begin(1000, 7, false);
+            space.begin_entry(1000, 7, false);
             let words = ["eval", &script, "0"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
             space.work(0).call(&words)
         };
@@ -117,7 +120,7 @@ const BY_IDENTITY: &str = "
 fn scripts_end_at_the_same_step_in_every_process() {
     const CHILD: &str = "QUORATE_TEST_CHILD";
     let ended_at = || {
-        let mut space = space(Rules::Level2);
+        let mut space = space(Rules::default());
         let mut all = String::new();
         for script in [BY_IDENTITY, &BY_IDENTITY.replace("% 100", "% 1")] {
             let words = ["eval", script, "0"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
@@ -154,8 +157,8 @@ fn memory_addresses_are_not_observable() {
         "local t, all = {}, {} for i = 1, 20 do local k = {} t[k] = 1 t[k] = nil t['k' .. i] = i end \
          for k in pairs(t) do all[#all + 1] = k end return table.concat(all)",
     ];
-    for (script, rules) in SCRIPTS.iter().flat_map(|it| [(it, Rules::Level1), (it, Rules::Level2)])
-    {
+    let all_rules = [Rules::Level1, Rules::Level2, Rules::default()];
+    for (script, rules) in SCRIPTS.iter().flat_map(|it| all_rules.map(|rules| (it, rules))) {
         let run = || {
             let mut space = space(rules);
             let words = ["eval", script, "0"].map(|word| Bytes::copy_from_slice(word.as_bytes()));
@@ -168,10 +171,16 @@ fn memory_addresses_are_not_observable() {
     }
 }
 
-/// Executes a command. Returns its error text, or an empty string if the command succeeds.
+/// Executes a command, in a new entry if it is deferred. Returns its error text, or an empty string if it succeeds.
 fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
     let words: Vec<_> = words.iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
-    match space.work(0).call(&words) {
+    let mut reply = space.work(0).call(&words);
+    if space.take_deferral() {
+        drop(space.finish());
+        space.begin_entry(1000, 7, false);
+        reply = space.work(0).call(&words);
+    }
+    match reply {
         Reply::Error(Error(text)) => text.to_string(),
         _ => String::new(),
     }
@@ -182,7 +191,7 @@ fn error_of(space: &mut Keyspace, words: &[&str]) -> String {
 #[test]
 #[ignore = "slow"]
 fn matching_patterns_is_bounded() {
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let mut call = |words: &[&str]| error_of(&mut space, words);
     let name = "a".repeat(1 << 20);
     assert_eq!(call(&["set", &name, "1"]) + &call(&["sadd", "set", &name]), "");
@@ -199,7 +208,7 @@ fn matching_patterns_is_bounded() {
 #[test]
 fn repeated_lookups_are_bounded() {
     const TOO_MANY: &str = "ERR the command looks up too many bytes";
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let mut call = |words: &[&str]| error_of(&mut space, words);
     let long = "1".repeat(1 << 20);
     assert_eq!(call(&[&["rpush", "list"][..], &["x"; 10_000]].concat()), "");
@@ -244,7 +253,7 @@ fn replies_stop_growing_at_their_limit() {
 #[test]
 #[ignore = "slow"]
 fn scripts_are_charged_for_large_stored_data() {
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let mut call = |words: &[&str]| error_of(&mut space, words);
     assert_eq!(call(&["zadd", "z", "1", &"m".repeat(1 << 20)]), "");
     assert_eq!(call(&["set", "n", &format!("0.{}", "1".repeat(5000))]), "");
@@ -267,7 +276,7 @@ fn scripts_are_charged_for_large_stored_data() {
 
 #[test]
 fn groups_of_a_stream_are_limited() {
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let mut create =
         |name: &str| error_of(&mut space, &["xgroup", "create", "s", name, "0", "mkstream"]);
     assert!((0..50_000).all(|number| create(&number.to_string()).is_empty()));
@@ -289,7 +298,7 @@ fn work_on_large_streams_is_deferred_once_the_entry_is_full() {
             }
         }
         drop(space.finish());
-        space.begin(1001, 7, false);
+        space.begin_entry(1001, 7, false);
         let words = |key| -> Vec<Bytes> {
             line.replace("KEY", key).split(' ').map(|word| word.to_owned().into()).collect()
         };
@@ -318,7 +327,7 @@ fn with_expired_fields(fields: &[&str]) -> Keyspace {
         ""
     );
     drop(space.finish());
-    space.begin(2000, 7, false);
+    space.begin_entry(2000, 7, false);
     space
 }
 
@@ -385,7 +394,7 @@ fn a_command_that_has_become_too_expensive_is_refused_unexecuted() {
 #[test]
 fn entries_that_fill_their_own_keys_count_as_long() {
     const SHORT_NANOS_MAX: u64 = 10_000_000;
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let members: String = (0..20_000).map(|number| format!(" {number}")).collect();
     assert_eq!(
         space.work(0).call(&words_of(&format!("sadd big{members}"))),
@@ -415,14 +424,14 @@ fn entries_that_fill_their_own_keys_count_as_long() {
 /// Regression: LSET could fill one row of a list with gigabytes, and each later change of that row rewrote all of it.
 #[test]
 fn rows_of_large_elements_are_split() {
-    let mut space = space(Rules::Level3);
+    let mut space = space(Rules::default());
     let large = "e".repeat(15 << 20);
     assert_eq!(error_of(&mut space, &[&["rpush", "l"][..], &["x"; 16]].concat()), "");
     for index in 0..16 {
         assert_eq!(error_of(&mut space, &["lset", "l", &index.to_string(), &large]), "");
     }
     drop(space.finish());
-    space.begin(1001, 7, false);
+    space.begin_entry(1001, 7, false);
     assert_eq!(error_of(&mut space, &["lset", "l", "3", "x"]), "");
     let written: usize = space.finish().0.added.iter().map(|(_, record)| record.len()).sum();
     assert!(written <= 128 << 20, "{written} bytes");
@@ -435,7 +444,7 @@ fn scripts_are_charged_for_long_arguments() {
         let script = format!(
             "local p = ('a'):rep(1e5) .. '.' local s = '[' .. p for i = 1, 1000 do {call} end"
         );
-        let error = error_of(&mut space(Rules::Level3), &["eval", &script, "0"]);
+        let error = error_of(&mut space(Rules::default()), &["eval", &script, "0"]);
         assert!(error.contains("takes too many steps"), "{call}: {error}");
     }
 }
@@ -448,7 +457,7 @@ fn numbers_are_converted_and_rounded_as_on_x86_64() {
         assert(('abc'):sub(1, 1e30) == '')
         assert(1 % 0.1 == 0)";
     let mut space = Keyspace::default();
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     assert_eq!(error_of(&mut space, &["eval", script, "0"]), "");
 }
 
@@ -460,6 +469,6 @@ fn similar_strings_are_created_in_linear_time() {
         "local t, p = {}, ('x'):rep(250) for i = 1, 3e5 do t[i] = string.format('%06d', i) .. p end
         assert(t[7] == '000007' .. p and t[7] ~= t[8])";
     let mut space = Keyspace::default();
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     assert_eq!(error_of(&mut space, &["eval", script, "0"]), "");
 }

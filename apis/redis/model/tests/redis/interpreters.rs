@@ -6,11 +6,13 @@ use bytes::Bytes;
 use quorate_redis::Keyspace;
 use quorate_redis::reply::Reply;
 
+use crate::entry::BeginEntry as _;
+
 /// A member, with a low step limit for scripts.
 fn member(steps: u64) -> Keyspace {
     let mut space = Keyspace::default();
     space.set_script_steps(steps);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     space
 }
 
@@ -167,7 +169,7 @@ fn manual_a_long_script_takes_little_longer_than_a_short_one() {
             };
             let began = Instant::now();
             for _ in 0..1000 {
-                space.begin(1000, 7, false);
+                space.begin_entry(1000, 7, false);
                 call(&mut space, &["evalsha", &sum, "1", "k", "v"]);
                 drop(space.finish());
             }

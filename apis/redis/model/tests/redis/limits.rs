@@ -4,13 +4,7 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, KeyspaceLimits};
 
-pub(crate) const AMPLE: KeyspaceLimits = KeyspaceLimits {
-    steps: 1_500_000_000,
-    scratch_bytes: 1 << 30,
-    disk_bytes: 1 << 30,
-    share_bytes: 1 << 30,
-    reserve_bytes: 64 << 10,
-};
+use crate::entry::{AMPLE, BeginEntry as _};
 
 /// How Redisson acquires a lock.
 const ACQUIRE: &str = "eval|if redis.call('exists', KEYS[1]) == 0 or redis.call('hexists', KEYS[1], 'me') == 1 then \
@@ -25,7 +19,7 @@ fn words(line: &str) -> Vec<Bytes> {
 
 /// Applies a log entry. Returns the code of each command's error, `ok` or `deferred`.
 fn apply(space: &mut Keyspace, limits: KeyspaceLimits, lines: &[&str]) -> String {
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     space.set_limits(Some(limits));
     let outcome = |line: &&str| match space.work(0).call(&words(line)) {
         _ if space.take_deferral() => "deferred".to_owned(),
@@ -38,7 +32,7 @@ fn apply(space: &mut Keyspace, limits: KeyspaceLimits, lines: &[&str]) -> String
 }
 
 fn text(space: &mut Keyspace, line: &str) -> String {
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let reply = space.work(0).call(&words(line));
     space.finish();
     crate::dump::flat(&reply)

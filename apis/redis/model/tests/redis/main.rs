@@ -5,6 +5,7 @@ mod costs;
 mod deletions;
 mod differential;
 mod dump;
+mod entry;
 mod events;
 mod fields;
 mod fuzz_scripts;

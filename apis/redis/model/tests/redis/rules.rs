@@ -6,6 +6,8 @@ use bytes::Bytes;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Keyspace, Rules};
 
+use crate::entry::BeginEntry as _;
+
 fn space(rules: Rules) -> Keyspace {
     let mut space = Keyspace::default();
     space.set_rules(rules);
@@ -15,7 +17,7 @@ fn space(rules: Rules) -> Keyspace {
 fn call(space: &mut Keyspace, words: &[&str]) -> Reply {
     let words: Vec<Bytes> =
         words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let reply = space.work(0).call(&words);
     let _ = space.finish();
     reply
@@ -133,7 +135,7 @@ fn script_can_ask_for_the_permissions_of_its_user() {
     let ask = |rules, arguments: &str| {
         let mut space = Keyspace::default();
         space.set_rules(rules);
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let script = format!("return tostring(redis.acl_check_cmd({arguments}))");
         space
             .guarded_work(0, &guard)
@@ -185,7 +187,7 @@ fn swapdb_changes_only_the_keys_of_its_databases_for_watch() {
         say(&mut space, line);
     }
     let watched = space.view(0, 2000, 2000, 0).newest();
-    space.begin(2000, 7, false);
+    space.begin_entry(2000, 7, false);
     space.work(0).call(&["swapdb", "0", "1"].map(Bytes::from));
     space.work(0).call(&["del", "there"].map(Bytes::from));
     let _ = space.finish();

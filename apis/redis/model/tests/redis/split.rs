@@ -5,6 +5,8 @@ use quorate_redis::reply::Reply;
 use quorate_redis::split::may_split;
 use quorate_redis::{Keyspace, command};
 
+use crate::entry::BeginEntry as _;
+
 const ELEMENTS: usize = 12_000;
 
 fn words(line: &str) -> Vec<Bytes> {
@@ -17,7 +19,7 @@ fn call(space: &mut Keyspace, words: &[Bytes]) -> Reply {
 
 /// Executes a command in database `number`.
 fn call_in(space: &mut Keyspace, number: usize, words: &[Bytes]) -> Reply {
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let reply = space.work(number).call(words);
     let _ = space.finish();
     reply

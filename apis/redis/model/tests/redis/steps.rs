@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, KeyspaceLimits, Rules};
 
-use crate::limits::AMPLE;
+use crate::entry::{AMPLE, BeginEntry as _};
 
 /// Variables for [`CALLS`].
 const VARIABLES: &str = "
@@ -85,7 +85,7 @@ const CALLS: &[(&str, u64)] = &[
 fn calls(call: &str, steps: u64) -> (u64, Reply) {
     let mut space = Keyspace::default();
     space.set_script_steps(steps);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     let script = format!("{VARIABLES} while true do redis.call('incr', 'n'); {call} end");
     let reply = space.work(0).call(&["eval", &script, "0"].map(|it| Bytes::from(it.to_owned())));
     let stats = space.view(0, 1000, 1000, 0).script_stats();
@@ -108,7 +108,7 @@ fn calls_use_steps_for_what_they_produce_or_visit() {
 fn entry(rules: Rules, millis: u64) -> Keyspace {
     let mut space = Keyspace::default();
     space.set_rules(rules);
-    space.begin(1000, 7, false);
+    space.begin_entry(1000, 7, false);
     space.set_limits(Some(KeyspaceLimits { steps: millis * 500_000, ..AMPLE }));
     space
 }

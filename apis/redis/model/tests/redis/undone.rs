@@ -9,7 +9,7 @@ use quorate_data_model::Slot;
 use quorate_redis::reply::{Error, Reply};
 use quorate_redis::{Garbage, Keyspace, KeyspaceLimits, Loader, Notice, Rules, unique_time_us};
 
-use crate::limits::AMPLE;
+use crate::entry::{AMPLE, BeginEntry as _};
 
 /// A keyspace with its records, as on a member.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Member {
 
     fn begin(&mut self, keeps_removed: bool) {
         self.entry += 1;
-        self.space.begin(1000 + self.entry / 3, 7, keeps_removed);
+        self.space.begin_entry(1000 + self.entry / 3, 7, keeps_removed);
     }
 
     /// Executes a transaction in the current log entry.
@@ -272,7 +272,11 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     eprintln!("seed {seed}");
     let mut random = Rng::with_seed(seed);
     let [mut one, mut other] = [0, 1].map(|_| Member::new(100_000_000));
-    let rules = if random.bool() { Rules::Level2 } else { Rules::Level3 };
+    let rules = match random.u8(..4) {
+        0 => Rules::Level2,
+        1 => Rules::Level3,
+        _ => Rules::default(),
+    };
     for member in [&mut one, &mut other] {
         member.space.set_rules(rules);
         member.call(&words(&["config", "set", "notify-keyspace-events", "KAmn"]));
@@ -307,8 +311,8 @@ fn undone_scripts_and_transactions_leave_no_trace() {
     assert!(one.disk == other.disk && one.space.bytes() == other.space.bytes());
 }
 
-/// Compares three members. The second restarts often, and has to count and refuse like the first. The third has no
-/// limits, and skips what the others refuse.
+/// Compares three members. The second restarts often, and has to count and refuse like the first. The third has
+/// ample limits, and skips what the others refuse.
 #[test]
 #[ignore = "slow"]
 fn commands_that_are_stopped_anywhere_leave_no_trace() {
@@ -347,7 +351,6 @@ fn commands_that_are_stopped_anywhere_leave_no_trace() {
             Ok(_) if commands[0][0] == "eval" => {
                 unlimited.space.set_limits(Some(limits));
                 unlimited.transaction(&commands).unwrap();
-                unlimited.space.set_limits(None);
             }
             replies => assert!(*replies == unlimited.transaction(&commands), "entry {entry}"),
         }
@@ -421,8 +424,8 @@ fn removals_need_only_a_small_part_of_the_memory_of_their_key() {
                 };
                 member.space.set_rules(rules);
                 member.load();
-                member.space.set_limits(Some(limits));
                 member.begin(false);
+                member.space.set_limits(Some(limits));
                 member
                     .transaction(&removals(line, percent, padding))
                     .map(|_| member.space.memory_bytes())
@@ -512,7 +515,7 @@ fn expiry_times_do_not_follow_the_jitter_of_the_time_of_day() {
     for (rules, expected) in [(Rules::Level4, 9_000_001), (Rules::Level5, 9_000_000)] {
         let mut space = Keyspace::default();
         space.set_rules(rules);
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         let mut call = |unix_ms, line: &str| {
             space.set_time_of_day(unix_ms, u64::MAX);
             space.work(0).call(&words(&line.split(' ').collect::<Vec<_>>()))
@@ -535,15 +538,21 @@ fn transaction_has_the_steps_of_one_script() {
     let endless = eval("redis.call('incr', 'n') while true do end");
     let long = eval("for i = 1, 2e6 do end return redis.call('incr', 'n')");
     let too_long = Err(Error::new("ERR the transaction takes too many steps"));
-    member.begin(false);
-    let replies = member.transaction(&[incr.clone(), endless.clone(), long.clone()]).unwrap();
+    let mut run = |rules, commands: &[Vec<Bytes>]| {
+        member.space.set_rules(rules);
+        member.begin(false);
+        let replies = member.transaction(commands);
+        member.finish();
+        replies
+    };
+    let latest = Rules::default();
+    let replies = run(latest, &[incr.clone(), endless.clone(), long.clone()]).unwrap();
     assert_eq!(replies[2], Reply::Integer(2), "only the endless script is undone");
-    assert_eq!(member.transaction(&[incr.clone(), endless.clone(), endless]), too_long);
-    assert_eq!(member.transaction(&vec![long.clone(); 5]), too_long);
+    assert_eq!(run(latest, &[incr, endless.clone(), endless]), too_long);
+    assert_eq!(run(latest, &vec![long.clone(); 5]), too_long);
     // Each of these scripts ends before the first periodic check of its budget, but its steps must still count.
-    assert_eq!(member.transaction(&vec![eval("string.rep('x', 5e5)"); 1000]), too_long);
-    member.space.set_rules(Rules::Level2);
-    assert_eq!(member.transaction(&vec![long; 5]).unwrap()[4], Reply::Integer(7));
+    assert_eq!(run(latest, &vec![eval("string.rep('x', 5e5)"); 1000]), too_long);
+    assert_eq!(run(Rules::Level2, &vec![long; 5]).unwrap()[4], Reply::Integer(7));
 }
 
 /// Regression test: after the clock of a member had been an hour ahead, TIME stood still for an hour.

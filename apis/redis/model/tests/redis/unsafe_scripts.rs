@@ -5,13 +5,15 @@ use bytes::Bytes;
 use quorate_redis::reply::Reply;
 use quorate_redis::{Keyspace, Rules, SCRIPT_STACK_BYTES};
 
+use crate::entry::BeginEntry as _;
+
 /// Returns the reply to a script. The script runs on a thread with the same stack size as on a member.
 fn eval(rules: Rules, steps: u64, script: &[u8]) -> String {
     let run = || {
         let mut space = Keyspace::default();
         space.set_rules(rules);
         space.set_script_steps(steps);
-        space.begin(1000, 7, false);
+        space.begin_entry(1000, 7, false);
         match space.work(0).call(&[b"eval", script, b"0"].map(Bytes::copy_from_slice)) {
             Reply::Bulk(text) => text.escape_ascii().to_string(),
             other => format!("{other:?}"),

@@ -37,7 +37,7 @@ fn set_acl(path: &str, acl: Vec<Acl>) -> Write<'_> {
 #[test]
 fn size_follows_the_records() {
     let mut member = Member::default();
-    member.entry(&[Command::StartTerm { unix_ms: 1_800_000_000_000 }]);
+    member.entry(&[Command::StartCompactTerm { unix_ms: 1_800_000_000_000 }]);
     let empty = member.tree.figures();
     let caller = connect(&mut member, u64::MAX);
     let path = format!("/{}", "n".repeat(20_000));
@@ -125,7 +125,8 @@ fn command_ends_after_it_has_rewritten_some_megabytes() {
     member.write_all(&caller, &[create("/a"), set("/a", &vec![0; 1 << 20])]);
     let writes = vec![set_acl("/a", open_acl()); 20];
     assert_eq!(member.write_all(&caller, &writes).len(), 5);
-    let without_limit = member.connect();
+    let mut without_limit = member.connect();
+    without_limit.rules.bytes_max = None;
     assert_eq!(member.write_all(&without_limit, &writes).len(), 20, "as in release 0.3.0");
 }
 

@@ -137,7 +137,7 @@ impl Member {
 }
 
 pub(crate) fn anonymous() -> Caller {
-    let rules = Rules { allows_ttl: true, ..Rules::default() };
+    let rules = Rules { allows_ttl: true, bytes_max: Some(1 << 30), ..Rules::default() };
     Caller { ids: vec![Id::new("ip", "127.0.0.1")], rules, ..Caller::default() }
 }
 

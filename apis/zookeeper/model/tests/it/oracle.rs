@@ -10,8 +10,8 @@ use std::net::TcpStream;
 
 use quorate_zookeeper::{
     Acl, Caller, Code, Command, ConnectRequest, ConnectResponse, EventKind, Id, NOTIFICATION_XID,
-    Notice, PING_XID, Read, Reply, Request, Response, Rules, SetWatches, Stat, Watch, Watches,
-    Write, decode_notification, flag, op, permission,
+    Notice, PING_XID, Read, Reply, Request, Response, SetWatches, Stat, Watch, Watches, Write,
+    decode_notification, flag, op, permission,
 };
 
 use crate::member::{Member, create_with, open_acl};
@@ -50,7 +50,7 @@ impl Client {
         request.encode(&mut out);
         socket.write_all(&out).expect("the server reads");
         let mut caller = member.connect();
-        caller.rules = Rules { allows_ttl: true, enforces_quota: true, ..Rules::default() };
+        caller.rules.enforces_quota = true;
         let session = 0;
         let password = [0; 16];
         let events = Vec::new();

@@ -441,7 +441,7 @@ fn a_session_ends_with_all_its_ephemeral_nodes_at_one_zxid() {
     // A restart of the whole cluster expires no session, however long the cluster was down.
     let mut member = member.restarted();
     member.clock_ms = 3_600_000;
-    member.entry(&[Command::StartTerm { unix_ms: 0 }]);
+    member.entry(&[Command::StartCompactTerm { unix_ms: 0 }]);
     assert_eq!(member.tree.due_sessions(member.clock_ms + 9999, 9), []);
     member.entry(&[Command::ExpireSession(caller.session)]);
     assert!(member.stat("/2").is_some());
@@ -552,7 +552,7 @@ fn system_nodes_stay() {
 fn containers_and_ttl_nodes() {
     let mut member = Member::default();
     let caller = member.connect();
-    let strict = Caller { rules: Rules::default(), ..caller.clone() };
+    let strict = Caller { rules: Rules { allows_ttl: false, ..caller.rules }, ..caller.clone() };
     let ttl = create_with("/t", flag::TTL);
     assert_eq!(member.write(&strict, ttl.clone()), Err(Code::Unimplemented));
     for write in [ttl, create_with("/c", flag::CONTAINER), create_with("/e", flag::EPHEMERAL)] {

@@ -295,6 +295,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::level::LATEST;
     use crate::{Options, Position, SnapshotReader, SnapshotWriter};
     use quorate_proto::quorate::command::RaiseLevel;
     use quorate_proto::quorate::command::command::Body;
@@ -340,8 +341,6 @@ mod tests {
     fn script_that_reaches_a_limit_is_undone() {
         const ENDLESS: &str =
             "eval redis.call('rpush','active',redis.call('lpop','waiting'))while(true)do\tend 0";
-        let level =
-            |level| Body::RaiseLevel(RaiseLevel { level, incarnation: 7, ..Default::default() });
         let pipeline = |lines: &[&str]| {
             let commands = lines.iter().map(|line| match redis_command(line).body {
                 Some(Body::Redis(mut one)) => one.commands.remove(0),
@@ -351,9 +350,9 @@ mod tests {
         };
         let with = Arc::new(Memory::new());
         let without = Arc::new(Memory::new());
-        let mut states = [&with, &without].map(|it| State::open(it.clone(), OPTIONS).unwrap());
+        let mut states = [&with, &without].map(|it| State::latest_in(it.clone(), OPTIONS));
         for state in &mut states {
-            apply_all(state, &[level(2).into(), redis_command("rpush waiting job other")]);
+            apply_all(state, &[redis_command("rpush waiting job other")]);
             state.models.redis.model.set_script_steps(100_000);
         }
         let entry = |script: &str| -> Vec<Command> {
@@ -408,7 +407,7 @@ mod tests {
         // Release 0.2.0 executes the first command.
         let replies = apply_all(&mut state, std::slice::from_ref(&moves)).remove(0);
         assert_eq!(replies, [Reply::text("job"), Reply::Error(Error::OUT_OF_MEMORY)]);
-        let raise = RaiseLevel { level: 2, incarnation: 7, ..Default::default() };
+        let raise = RaiseLevel { level: LATEST.0, incarnation: 7, ..Default::default() };
         apply_all(&mut state, &[Body::RaiseLevel(raise).into()]);
         assert_eq!(apply_all(&mut state, &[moves]), [[refused(), refused()]]);
         assert_eq!(read(&state, "lrange waiting 0 -1"), Reply::Array(vec![Reply::text("other")]));
@@ -457,7 +456,7 @@ mod tests {
     #[test]
     fn keys_survive_restart_and_snapshot() {
         let memory = Arc::new(Memory::new());
-        let mut state = State::open(memory.clone(), OPTIONS).unwrap();
+        let mut state = State::latest_in(memory.clone(), OPTIONS);
         apply(&mut state, 5, "set a 1");
         let long = "x".repeat(5000);
         apply(&mut state, 6, &format!("set long {long}"));
