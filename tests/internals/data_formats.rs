@@ -374,16 +374,10 @@ async fn check(name: &str, names: &[&str]) {
             writeln!(on_disk, "{}:\n{}", addresses.name, stored(&copy).await.unwrap()).unwrap();
         }
         let members = start(&all, scratch.path()).await;
-        // Ignore the history hashes of the first format: they change once the cluster reaches feature level 1.
-        let is_first = format.ends_with("format-1");
-        let comparable = |text: &str| -> String {
-            let lines = text.split_inclusive('\n');
-            lines.filter(|line| !is_first || !line.contains(": hash ")).collect()
-        };
         for member in &members {
             let output = output(member.endpoint()).await;
             let found = format!("{output}\n{on_disk}");
-            assert_eq!(comparable(&found), comparable(&expected), "{format:?}");
+            assert_eq!(found, expected, "{format:?}");
         }
         if let [sole] = &members[..] {
             let added = AddedMember::start(sole, "", &FLAGS).await;

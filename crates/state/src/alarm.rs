@@ -6,7 +6,7 @@ use super::command::properties;
 use super::response::Response;
 use super::{RequestError, State};
 use crate::kv::write::PendingWrites;
-use crate::level::{V0_3, V0_4, V0_7};
+use crate::legacy;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
@@ -30,7 +30,7 @@ impl State {
     /// Whether leases outlive their TTL for now. As in etcd, the CORRUPT alarm stops all new revisions, so that it can
     /// fence the source of a copy.
     pub fn is_expiry_suspended(&self) -> bool {
-        self.level() >= V0_7 && self.is_active(AlarmType::Corrupt)
+        self.is_active(AlarmType::Corrupt) && !legacy::expires_leases_when_corrupt(self.level())
     }
 
     /// Refuses `command` if an active alarm forbids it.
@@ -39,13 +39,14 @@ impl State {
             return Ok(());
         }
         let properties = properties(command);
-        let changes_data =
-            properties.changes_data && !(self.level() >= V0_3 && only_expires(command));
-        if changes_data && self.is_active(AlarmType::Corrupt) {
+        let is_expiry =
+            only_expires(command) && !legacy::refuses_redis_expiry_when_corrupt(self.level());
+        if properties.changes_data && !is_expiry && self.is_active(AlarmType::Corrupt) {
             return Err(RequestError::Corrupt);
         }
         // Znodes are exempt: they have a quota of their own.
-        let is_exempt = self.level() >= V0_4 && matches!(command, Body::Zookeeper(_));
+        let is_exempt = matches!(command, Body::Zookeeper(_))
+            && !legacy::refuses_znodes_without_space(self.level());
         if properties.adds_data && !is_exempt && self.is_active(AlarmType::Nospace) {
             return Err(RequestError::NoSpace);
         }
@@ -81,6 +82,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::level::Level;
     use crate::testing::own;
     use quorate_proto::quorate::command::{RedisCommand, RedisCommands};
 
@@ -97,5 +99,25 @@ mod tests {
         let commands = vec![RedisCommand { database: 0, arguments }];
         let set = Body::Redis(RedisCommands { commands, ..RedisCommands::default() });
         assert!(matches!(apply(set), Err(RequestError::Corrupt)));
+    }
+
+    #[test]
+    fn old_entries_are_refused_as_in_their_release() {
+        use quorate_zookeeper::{Caller, Command, Write};
+        let writes = vec![Write::SetData { path: "/", data: Some(b"data"), version: -1 }];
+        let set_znode = Command::Write { caller: Caller::default(), writes };
+        for (alarm, command, last_refusing) in [
+            (AlarmType::Corrupt, Body::Redis(RedisCommands::default()), 1),
+            (AlarmType::Nospace, Body::Zookeeper(set_znode.encode().into()), 2),
+        ] {
+            let is_refused = [last_refusing, last_refusing + 1].map(|level| {
+                let mut state = State::at_level(Level(level));
+                let action = AlarmAction::Activate.into();
+                let activate = AlarmRequest { action, member_id: 1, alarm: alarm.into() };
+                state.run(own(Body::Alarm(activate)));
+                state.run(own(command.clone())).outcome.is_err()
+            });
+            assert_eq!(is_refused, [true, false], "{alarm:?}");
+        }
     }
 }

@@ -11,8 +11,9 @@ use quorate_storage::StorageError;
 use crate::digest::Subject;
 use crate::kv::write::{Changes, PendingWrites};
 use crate::records::Layout;
+use crate::requests::RequestKey;
 use crate::stamps::{Author, NewRevision};
-use crate::{Applied, EntryReads, Position, Response, State, command, level, schema};
+use crate::{Applied, EntryReads, Position, Response, State, command, schema};
 
 /// A log entry with commands, and all else that their effect depends on.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub struct CommittedEntry<Commands> {
     pub time_unix_ms: u64,
     /// The time of day for the stamps of the entry's revisions. If it is 0, they get no stamps.
     pub time_of_day_ms: u64,
-    /// What the commands may use. Ignored below feature level 4.
+    /// What the commands may use. With `None`, as in all entries below feature level 4, there are no limits.
     pub limits: Option<Limits>,
     /// The commands, each paired with whether a client of this member awaits its result.
     ///
@@ -142,7 +143,7 @@ impl State {
         let before = self.revision;
         self.begin_metering(command);
         let mut changes = Changes::default();
-        let outcome = match self.request_key(command) {
+        let outcome = match RequestKey::of(command) {
             // A command with a request id may repeat one that has already taken effect.
             Some(key) => self.execute_once(key, command, pending, &mut changes)?,
             None => match self.authorize(command) {
@@ -156,7 +157,7 @@ impl State {
         let raised = i64::from(is_changed);
         assert!(is_copied || self.revision == before + raised, "a change makes one revision");
         assert!(outcome.is_ok() || !is_changed, "a refused command changes nothing");
-        if is_changed && !is_copied && self.time_of_day_ms != 0 && self.level() >= level::V0_4 {
+        if is_changed && !is_copied && self.time_of_day_ms != 0 {
             let new = NewRevision {
                 revision: self.revision,
                 unix_ms: self.time_of_day_ms,

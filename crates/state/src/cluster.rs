@@ -11,7 +11,8 @@ use super::schema;
 use super::{RequestError, State};
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
-use crate::level::{ClusterVersion, Level, V0_3, V0_6, V0_7, V0_8};
+use crate::legacy;
+use crate::level::{ClusterVersion, Level};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 
 impl State {
@@ -58,13 +59,13 @@ impl State {
             self.cluster.level = after.level.0;
             self.cluster.incarnation = after.incarnation;
             self.models.set_level(after.level);
-            if after.level >= V0_3 {
+            if !legacy::leaves_keys_unattached(after.level) {
                 self.leases.adopt_keys();
             }
-            if after.level >= V0_7 {
+            if !legacy::lacks_retained_watches(after.level) {
                 self.serve_retained_watches(pending);
             }
-            if raise.creates_watch_rule && is_formed && after.level >= V0_8 {
+            if raise.creates_watch_rule && is_formed && !legacy::lacks_watch_rules(after.level) {
                 self.create_watch_rule(pending);
             }
             self.store_cluster(pending);
@@ -100,13 +101,11 @@ impl State {
         member: &PublishMember,
         pending: &mut PendingWrites,
     ) -> Response {
-        let memory_bytes = if self.level() >= V0_6 { member.memory_bytes } else { 0 };
-        let member = PublishMember { memory_bytes, ..member.clone() };
         let key = schema::member_key(member.member_id);
         let encoded = member.encode_to_vec();
         pending.digest.add(Subject::Member, &encoded);
         pending.metadata.put(key, encoded);
-        self.members.insert(member.member_id, member);
+        self.members.insert(member.member_id, member.clone());
         Response::Cluster
     }
 

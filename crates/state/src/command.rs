@@ -17,9 +17,8 @@ use crate::error::RequestError;
 use crate::kv::count::NewPair;
 use crate::kv::write::{Changes, PendingWrites, WriteTxn};
 use crate::kv::{bulk, check, rollback, txn};
-use crate::level::{Level, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, V0_9};
+use crate::level::{FLOOR, Level, V0_9};
 use crate::response::{OpResult, Response};
-use crate::retention::keeps_history;
 use crate::{KeyRange, State};
 
 /// The API through which a client has sent a command.
@@ -84,7 +83,7 @@ impl Api {
 /// The properties of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandProperties {
-    /// The feature level that introduced the command. It is not proposed before the cluster has reached that level.
+    /// The lowest feature level at which a member proposes the command.
     pub level: Level,
     /// Whether the command can make the store grow. Such commands are refused while the NOSPACE alarm is active.
     /// Deletions and compactions are still accepted.
@@ -96,65 +95,55 @@ pub struct CommandProperties {
 
 /// The properties of `command`.
 pub fn properties(command: &Body) -> CommandProperties {
-    let since = |level| CommandProperties { level, adds_data: false, changes_data: false };
-    let first = since(Level(0));
+    let plain = CommandProperties { level: FLOOR, adds_data: false, changes_data: false };
+    let changing = CommandProperties { changes_data: true, ..plain };
     match command {
-        Body::Put(_) | Body::LeaseGrant(_) => {
-            CommandProperties { adds_data: true, changes_data: true, ..first }
+        Body::Put(_) | Body::LeaseGrant(_) | Body::Rollback(_) => {
+            CommandProperties { adds_data: true, ..changing }
         }
         Body::Txn(txn) => {
             let adds_data = has_put(&txn.success) || has_put(&txn.failure);
-            CommandProperties { adds_data, changes_data: true, ..first }
+            CommandProperties { adds_data, ..changing }
         }
-        Body::DeleteRange(_) | Body::Compact(_) | Body::LeaseRevoke(_) => {
-            CommandProperties { changes_data: true, ..first }
-        }
-        Body::LeaseRenew(_) | Body::LeaseExpire(_) | Body::PublishMember(_) => first,
-        // This command is allowed at level 0, because it is the command that raises the level.
-        Body::RaiseLevel(_) => first,
-        // `adds_data` stays false, because Redis's keys have a memory limit of their own.
-        Body::Redis(_) => CommandProperties { changes_data: true, ..since(V0_2) },
-        // As with leases, sessions can still be renewed and closed while an alarm is active.
-        Body::Zookeeper(command) => CommandProperties {
-            level: V0_3,
-            adds_data: quorate_zookeeper::Command::adds_data(command),
-            changes_data: quorate_zookeeper::Command::is_write(command),
-        },
-        Body::Dynamodb(command) => {
-            let changes_data = !quorate_dynamodb::Command::is_upkeep(command);
-            CommandProperties { changes_data, ..since(V0_3) }
-        }
-        Body::Rollback(_) => CommandProperties { level: V0_4, adds_data: true, changes_data: true },
-        Body::RateLimit(_) => since(V0_4),
-        Body::Logout(_) => since(V0_9),
         Body::Import(import) => {
-            let adds_data = import.keys.iter().any(|key| !key.delete);
-            let level = if import.guards.is_empty() { V0_5 } else { V0_6 };
-            CommandProperties { level, adds_data, changes_data: true }
+            CommandProperties { adds_data: import.keys.iter().any(|key| !key.delete), ..changing }
         }
         Body::Copy(it) => {
             use copy_change::Change::{CompactRevision, Events, Leases};
             let adds_data = matches!(it.change, Some(Events(_) | Leases(_)));
             // No alarm keeps a switch from being canceled.
             let changes_data = adds_data || matches!(it.change, Some(CompactRevision(_)));
-            CommandProperties { level: V0_7, adds_data, changes_data }
+            CommandProperties { adds_data, changes_data, ..plain }
         }
-        Body::Retention(it) if matches!(it.change, Some(Change::Evict(_))) => {
-            CommandProperties { changes_data: true, ..since(V0_6) }
+        // As with leases, sessions can still be renewed and closed while an alarm is active.
+        Body::Zookeeper(command) => CommandProperties {
+            adds_data: quorate_zookeeper::Command::adds_data(command),
+            changes_data: quorate_zookeeper::Command::is_write(command),
+            ..plain
+        },
+        Body::Dynamodb(command) => {
+            let changes_data = !quorate_dynamodb::Command::is_upkeep(command);
+            CommandProperties { changes_data, ..plain }
         }
-        Body::Retention(it) if matches!(it.change, Some(Change::Forget(_))) => {
-            CommandProperties { changes_data: true, ..since(V0_7) }
-        }
+        Body::Logout(_) => CommandProperties { level: V0_9, ..plain },
         Body::Retention(it) if matches!(it.change, Some(Change::Summarize(_))) => {
-            CommandProperties { changes_data: true, ..since(V0_9) }
+            CommandProperties { level: V0_9, ..changing }
         }
-        Body::Retention(it) if matches!(&it.change, Some(Change::Set(rule)) if !keeps_history(rule)) => {
-            CommandProperties { changes_data: true, ..since(V0_8) }
-        }
-        Body::QueueCall(_) | Body::Retention(_) => {
-            CommandProperties { changes_data: true, ..since(V0_5) }
-        }
-        Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) => since(V0_2),
+        // `adds_data` stays false for Redis's keys, because they have a memory limit of their own.
+        Body::Redis(_)
+        | Body::DeleteRange(_)
+        | Body::Compact(_)
+        | Body::LeaseRevoke(_)
+        | Body::QueueCall(_)
+        | Body::Retention(_) => changing,
+        Body::LeaseRenew(_)
+        | Body::LeaseExpire(_)
+        | Body::PublishMember(_)
+        | Body::RateLimit(_)
+        | Body::Alarm(_)
+        | Body::Auth(_) => plain,
+        // These commands bring a cluster up to the floor.
+        Body::RaiseLevel(_) | Body::HoldLevel(_) => CommandProperties { level: Level(0), ..plain },
     }
 }
 

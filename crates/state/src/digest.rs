@@ -18,10 +18,9 @@
 
 use quorate_data_model::Digest;
 
-use crate::State;
-use crate::level::V0_8;
 use crate::response::LeaseInfo;
 use crate::schema::Progress;
+use crate::{State, legacy};
 
 /// What an item of an [`EntryDigest`] describes. The numbers are part of the digest.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +73,7 @@ impl State {
 
     /// Continues the digest with the entry that has just been executed.
     pub(crate) fn extend_digest(&mut self, entry: &EntryDigest) {
-        if self.level() < V0_8 {
+        if legacy::lacks_digest(self.level()) {
             return;
         }
         let Progress { position, time_unix_ms, revision, digest } =

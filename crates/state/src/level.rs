@@ -2,12 +2,20 @@
 //!
 //! The state is a function of the log. If two releases interpreted an entry differently, the members would diverge
 //! silently. So every change of meaning belongs to a *feature level*. Such a change can be a new command, a new field
-//! that `apply` reads, a different result, or a different file format. A release supports all levels up to its latest.
-//! The leader raises the cluster's level with a log entry, once **all** members support the next level. Until then, no
-//! member proposes, sends or writes anything of that level, so each member can still be downgraded.
+//! that `apply` reads, a different result, or a different file format.
+//!
+//! Members serve at [`FLOOR`], the level of the previous release, or above. The leader raises the cluster's level beyond
+//! it with a log entry, once **all** members support the next level. Until then, no member proposes, sends or writes
+//! anything of that level, so each member can still go back to the previous release.
+//!
+//! Data of every lower level is still read and replayed, and its cluster then rises before it serves. Only `legacy.rs`
+//! and the data models know what those levels did differently.
 //!
 //! **To add something:** if the newest row of [`LEVELS`] is released, add a row. Otherwise, extend the newest row. The
 //! feature level of a new command goes into [`properties`](crate::properties).
+//!
+//! **To raise the floor:** a check that the new floor always passes is deleted, unless it changes how an old entry is
+//! applied. Such a check becomes a new predicate in `legacy.rs`.
 //!
 //! **Invariant:** a cluster's level never decreases. A member that encounters an entry or a file of a higher level than
 //! it supports stops with [`UnsupportedLevel`]; it never guesses, skips or refuses the entry.
@@ -33,13 +41,6 @@ pub struct ClusterVersion {
     /// distinguishes clusters that were formed with the same flags and therefore have the same cluster id and member
     /// ids.
     pub incarnation: u64,
-}
-
-impl ClusterVersion {
-    /// The format of new log segments.
-    pub fn log_format(&self) -> u32 {
-        if self.level >= V0_2 { 2 } else { 1 }
-    }
 }
 
 /// For each feature level, the release that introduced it and a summary.
@@ -84,31 +85,19 @@ pub const LATEST: Level = Level(LEVELS.len() as u32 - 1);
 /// The lowest level at which a cluster serves: that of the previous release. Lower levels are only read and replayed.
 pub const FLOOR: Level = Level(7);
 
-/// The feature level of release 0.2.0: incarnation ids, and the second format of the log.
+/// The feature level of release 0.2.0.
 pub const V0_2: Level = Level(1);
-
-/// The feature level of release 0.3.0, which corrects some results. Wherever `apply` computes or stores something
-/// differently from release 0.2.0, it checks this level.
+/// The feature level of release 0.3.0.
 pub const V0_3: Level = Level(2);
-
-/// The feature level of release 0.4.0. Wherever `apply` computes or stores something differently from release 0.3.0, it
-/// checks this level.
+/// The feature level of release 0.4.0.
 pub const V0_4: Level = Level(3);
-
-/// The feature level of release 0.5.0. Wherever `apply` computes or stores something differently from release 0.4.0, it
-/// checks this level.
+/// The feature level of release 0.5.0.
 pub const V0_5: Level = Level(4);
-
-/// The feature level of release 0.6.0. Wherever `apply` computes or stores something differently from release 0.5.0, it
-/// checks this level.
+/// The feature level of release 0.6.0.
 pub const V0_6: Level = Level(5);
-
-/// The feature level of release 0.7.0. Wherever `apply` computes or stores something differently from release 0.6.0, it
-/// checks this level.
+/// The feature level of release 0.7.0.
 pub const V0_7: Level = Level(6);
-
-/// The feature level of release 0.8.0. Wherever `apply` computes or stores something differently from release 0.7.0, it
-/// checks this level.
+/// The feature level of release 0.8.0.
 pub const V0_8: Level = Level(7);
 
 /// The feature level of release 0.9.0. Wherever `apply` computes or stores something differently from release 0.8.0, it

@@ -31,7 +31,7 @@
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
 //! | `copy` | a cluster that follows another one, and the switch to it |
 //! | `schema`, `records`, `open` | layout of the storage; long records; loading at a start |
-//! | `migration` | moves the long values of earlier releases to value files |
+//! | `legacy`, `migration` | how entries of old feature levels are replayed; moves their long values to value files |
 //! | `snapshot` | copies for members, and copies in etcd's file format |
 
 use std::collections::BTreeMap;
@@ -51,6 +51,7 @@ mod digest;
 pub mod error;
 mod kv;
 mod lease;
+mod legacy;
 pub mod level;
 mod limits;
 pub mod logouts;
@@ -96,6 +97,7 @@ pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{bulk, check, hash, history, key_range, range, txn};
 pub use lease::{Lease, LeaseExpiries};
+pub use legacy::IMPORT_LEVEL_MIN;
 pub use limits::{Limits, steps_in};
 pub use migration::Migration;
 pub use models::dynamodb::read_changes;

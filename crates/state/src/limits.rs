@@ -18,7 +18,7 @@ use prost::Message as _;
 use quorate_data_model::{Cost, Exceeded, Meter, Priority, Share};
 use quorate_proto::quorate::command::Command;
 
-use crate::{Api, State, level};
+use crate::{Api, State};
 
 /// The work that takes about `time`, as a value of [`Limits::steps`].
 pub fn steps_in(time: Duration) -> u64 {
@@ -35,9 +35,8 @@ pub(crate) fn share_bytes(limits: &Limits, api: Api) -> u64 {
 }
 
 impl State {
-    /// Starts to count against `limits`. They take effect from feature level 4 on.
+    /// Starts to count against `limits`.
     pub(crate) fn reset_meter(&mut self, limits: Option<Limits>) {
-        let limits = limits.filter(|_| self.level() >= level::V0_5);
         self.limits =
             limits.map(|limits| Limits { scratch_bytes: self.scratch_bytes(&limits), ..limits });
         self.meter = self.limits.map_or_else(Meter::default, |limits| {
@@ -85,10 +84,9 @@ impl State {
         self.index.usage().history_bytes
     }
 
-    /// The part of [`State::history_memory_bytes`] that has a share: from feature level 5 on, the history above the
-    /// compact revision.
+    /// The part of [`State::history_memory_bytes`] that has a share: the history above the compact revision.
     pub fn uncompacted_bytes(&self) -> u64 {
-        if self.level() >= level::V0_6 { self.index.usage().uncompacted.bytes() } else { 0 }
+        self.index.usage().uncompacted.bytes()
     }
 
     /// About the uncompressed size of etcd's earlier versions and deleted keys in the storage. Like
@@ -107,7 +105,7 @@ impl State {
     /// The share of etcd's history within `limits`, if it has one. It is what etcd's data leaves, but never so little
     /// that keys which fill their own share cannot be updated.
     pub fn history_share_bytes(&self, limits: &Limits) -> Option<u64> {
-        if self.level() < level::V0_6 || limits.etcd_with_history_bytes == 0 {
+        if limits.etcd_with_history_bytes == 0 {
             return None;
         }
         let left = limits.etcd_with_history_bytes.saturating_sub(self.memory_bytes(Api::Etcd));

@@ -1,4 +1,4 @@
-//! Which Lock and Campaign calls own an entry of a queue, from feature level 4 on.
+//! Which Lock and Campaign calls own an entry of a queue.
 //!
 //! A client that loses its member repeats its call through another one, with the same lease and so with the same entry.
 //! The first member may report the end of its call arbitrarily late. So a member never deletes an entry itself. It

@@ -22,7 +22,8 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use super::level::{Level, V0_4};
+use super::legacy;
+use super::level::Level;
 use super::mvcc::record::Pair;
 use super::revision::Revision;
 use super::schema::{self, RECORD_KEY_BYTES, RecordKey, damaged};
@@ -59,13 +60,12 @@ fn chunk_key(record: &[u8], number: usize) -> Bytes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
     Chunked,
-    /// Earlier releases cannot read this layout.
     Separate,
 }
 
 impl Layout {
     pub(super) fn at(level: Level) -> Layout {
-        if level >= V0_4 { Layout::Separate } else { Layout::Chunked }
+        if legacy::stores_values_in_chunks(level) { Layout::Chunked } else { Layout::Separate }
     }
 
     /// Turns `whole`, whose values consist of the kind and the encoded pair, into storage entries.

@@ -12,7 +12,7 @@
 //! share by half a headroom. The manual calls this reserve the allowance for locks.
 
 use crate::limits::share_bytes;
-use crate::{Api, Limits, State, level};
+use crate::{Api, Limits, State};
 
 const APIS: [Api; 4] = [Api::Etcd, Api::Redis, Api::ZooKeeper, Api::DynamoDb];
 const ETCD: usize = Api::Etcd as usize;
@@ -78,7 +78,6 @@ impl State {
     fn share_with_history(&self, share_bytes: u64, before: &Limits) -> u64 {
         let used = self.memory_bytes(Api::Etcd) + self.uncompacted_bytes();
         match before.etcd_with_history_bytes {
-            _ if self.level() < level::V0_6 => 0,
             0 => share_bytes.max(used),
             before => share_bytes.max(used.min(before)),
         }

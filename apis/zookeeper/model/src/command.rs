@@ -33,8 +33,8 @@ pub struct Rules {
     pub enforces_quota: bool,
     /// `extendedTypesEnabled`: clients may create TTL nodes.
     pub allows_ttl: bool,
-    /// The limit for [`Figures::size_bytes`](crate::Figures::size_bytes). It must be `None` below feature level 3,
-    /// because release 0.3.0 cannot decode this field. A command without a limit is applied exactly as in that release.
+    /// The limit for [`Figures::size_bytes`](crate::Figures::size_bytes). It is `None` in the log entries of
+    /// release 0.3.0. A command without a limit is applied exactly as in that release.
     pub bytes_max: Option<u64>,
 }
 

@@ -4,8 +4,7 @@
 //! that is older than the digest, or that a disk has caused. As in etcd, an alarm then stops all writes, and an operator
 //! replaces the member that the alarm names.
 //!
-//! From feature level 7 on, the digest stands in for the other APIs. A member that it takes out is skipped, so that the
-//! others keep serving. Below that level, each data model has checksums of its own.
+//! The digest stands in for the other APIs. A member that it takes out is skipped, so that the others keep serving.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,9 +15,9 @@ use quorate_base::limits;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::peer::{HashReply, ModelSum};
-use quorate_state::level::{V0_3, V0_8};
-use quorate_state::{ModelKind, RequestError};
+use quorate_proto::quorate::peer::HashReply;
+use quorate_state::level::FLOOR;
+use quorate_state::{HashResult, RequestError};
 use quorate_tasks::clock;
 
 use crate::{Client, Error, Maintenance};
@@ -36,7 +35,7 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// considered correct.
 fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
     let Some((_, own)) = replies.first() else { return BTreeSet::new() };
-    // Only compare members with the same compact revision and feature level, because the checksum depends on both.
+    // Only compare members with the same compact revision and feature level, because the checksum may depend on both.
     let basis = |it: &HashReply| (it.compact_revision, it.level);
     let comparable = replies.iter().filter(|(_, it)| basis(it) == basis(own));
     let count = |hash: u32| comparable.clone().filter(|(_, it)| it.hash == hash).count();
@@ -45,41 +44,11 @@ fn differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u
     comparable.filter(|(_, it)| it.hash != correct).map(|(id, _)| *id).collect()
 }
 
-/// Like [`differing_members`], for a data model. Members keep checksums for several points in time. Compares the
-/// checksums at the newest time for which every member has one. Members without any checksums are ignored.
-fn differing_in_model(
-    replies: &[(u64, HashReply)],
-    members: usize,
-    kind: ModelKind,
-) -> BTreeSet<u64> {
-    let all = replies.iter().map(|(id, it)| (*id, kind.sums_in(it)));
-    let all: Vec<(u64, &[ModelSum])> = all.filter(|(_, sums)| !sums.is_empty()).collect();
-    let sum_at = |sums: &[ModelSum], time_unix_ms| {
-        sums.iter().find(|sum| sum.time_unix_ms == time_unix_ms).map(|sum| sum.sum)
-    };
-    let known = all.first().into_iter().flat_map(|(_, sums)| sums.iter().rev());
-    let sums = known.filter_map(|ModelSum { time_unix_ms, .. }| {
-        let sums = all.iter().map(|(id, sums)| Some((*id, sum_at(sums, *time_unix_ms)?)));
-        sums.collect::<Option<Vec<_>>>()
-    });
-    let newest = sums.into_iter().next().unwrap_or_default();
-    let newest =
-        newest.into_iter().map(|(id, hash)| (id, HashReply { hash, ..Default::default() }));
-    differing_members(&newest.collect::<Vec<_>>(), members)
-}
-
-/// The members whose etcd keys or other data differ from the rest.
-fn all_differing_members(replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
-    let in_models =
-        ModelKind::ALL.into_iter().flat_map(|kind| differing_in_model(replies, members, kind));
-    differing_members(replies, members).into_iter().chain(in_models).collect()
-}
-
 /// Whether the data of a starting member may be wrong. `replies` begins with the starting member's checksum, which must
 /// match the majority of the members that respond. If only one other member responds and its checksum differs, either
 /// of the two members may be wrong.
 fn is_suspect(replies: &[(u64, HashReply)]) -> bool {
-    let differing = all_differing_members(replies, replies.len());
+    let differing = differing_members(replies, replies.len());
     let differs = replies.first().is_some_and(|(own, _)| differing.contains(own));
     differs || (replies.len() == 2 && !differing.is_empty())
 }
@@ -114,9 +83,9 @@ impl Maintenance {
         if !self.node.is_leader() {
             return false;
         }
-        self.complete_model_sums(client).await;
         let (mut replies, mut members) = self.hashes(revision).await;
-        if !self.to_alarm(&replies, members).is_empty() && self.let_digest_decide().await {
+        if !self.to_alarm(&replies, members).is_empty() {
+            self.let_digest_decide().await;
             if !self.node.is_leader() {
                 return false;
             }
@@ -146,7 +115,7 @@ impl Maintenance {
 
     /// The members that differ, by their checksums in `replies` or by their digests, and that are not taken out.
     fn to_alarm(&self, replies: &[(u64, HashReply)], members: usize) -> BTreeSet<u64> {
-        let mut differing = all_differing_members(replies, members);
+        let mut differing = differing_members(replies, members);
         if let Some(disagreement) = self.node.health.disagreement() {
             // As with checksums, the member that runs the check counts as correct unless a majority contradicts it.
             let is_wrong = |id: &u64| disagreement.has_majority || *id != self.identity.member_id.0;
@@ -156,27 +125,9 @@ impl Maintenance {
         differing
     }
 
-    /// Waits until the digest has taken out the members that it can. Returns false at once if there is no digest yet.
-    async fn let_digest_decide(&self) -> bool {
-        let has_digest = self.node.level() >= V0_8;
-        if has_digest {
-            tokio::time::sleep(2 * self.options.election_timeout).await;
-        }
-        has_digest
-    }
-
-    /// Writes a no-op to each data model in use. A model saves the checksum for a point in time only when it applies a
-    /// later entry, and the no-op provides that entry.
-    async fn complete_model_sums(&self, client: &Client) {
-        let mut used = ModelKind::ALL.to_vec();
-        {
-            let state = self.node.state.read_async().await;
-            used.retain(|kind| (V0_3..V0_8).contains(&state.level()) && state.uses_model(*kind));
-        }
-        // Propose the commands concurrently, so that they share a log entry.
-        drop(
-            join_all(used.into_iter().map(|kind| self.writes.propose(client, kind.no_op()))).await,
-        );
+    /// Waits until the digest has taken out the members that it can.
+    async fn let_digest_decide(&self) {
+        tokio::time::sleep(2 * self.options.election_timeout).await;
     }
 
     /// Returns the checksums of all members that respond, with this member's first, and the size of the cluster.
@@ -194,30 +145,15 @@ impl Maintenance {
     }
 
     /// Computes this member's checksum at `revision`. Waits up to `HASH_APPLY_TIMEOUT` for that revision to be applied.
-    /// Returns `None` if the checksum cannot be computed.
+    /// Returns `None` if the checksum cannot be computed, or if the member has not reached the floor yet.
     pub(crate) async fn hash_at(self: Arc<Self>, revision: i64) -> Option<HashReply> {
         let deadline = clock::now() + HASH_APPLY_TIMEOUT;
         loop {
-            let level = self.node.state.read_async().await.level();
-            let hashed = self.reads.hash(revision).await;
-            let level_now = self.node.state.read_async().await.level();
-            match hashed {
-                // The feature level has changed during the calculation, so repeat it.
-                Ok(_) if level_now != level => {}
-                Ok(answer) => {
-                    let hash = answer.hash;
-                    let compact_revision = answer.compact_revision;
-                    let state = self.node.state.read_async().await;
-                    let sums = |kind| {
-                        let sum = |(time_unix_ms, sum)| ModelSum { time_unix_ms, sum };
-                        state.model_sums(kind).map(sum).collect()
-                    };
-                    return Some(HashReply {
-                        hash,
-                        compact_revision,
-                        level: level.0,
-                        ..ModelKind::hash_reply(sums)
-                    });
+            match self.reads.hash(revision).await {
+                Ok(HashResult { hash, compact_revision, .. }) => {
+                    let level = self.node.level();
+                    let reply = HashReply { hash, compact_revision, level: level.0 };
+                    return (level >= FLOOR).then_some(reply);
                 }
                 Err(Error::Request(RequestError::FutureRev)) if clock::now() < deadline => {
                     tokio::time::sleep(limits::MAINTENANCE_BACKLOG_POLL).await;
@@ -241,7 +177,11 @@ impl Maintenance {
             // A member that is taken out keeps running, because the others may need its vote.
             (differs || is_suspect(&replies)) && !self.node.health.is_taken_out(own)
         };
-        if may_be_wrong().await && (!self.let_digest_decide().await || may_be_wrong().await) {
+        if !may_be_wrong().await {
+            return;
+        }
+        self.let_digest_decide().await;
+        if may_be_wrong().await {
             let text = "found data inconsistency with peers: replace this member, or start it without \
                         the initial corruption check if you are certain that its data is correct";
             (self.on_fatal)(text);
@@ -255,7 +195,7 @@ mod tests {
 
     fn differing(replies: &[(u64, u32, i64)], members: usize) -> Vec<u64> {
         let replies = replies.iter().map(|&(id, hash, compact_revision)| {
-            (id, HashReply { hash, compact_revision, level: 1, ..Default::default() })
+            (id, HashReply { hash, compact_revision, level: FLOOR.0 })
         });
         differing_members(&replies.collect::<Vec<_>>(), members).into_iter().collect()
     }
@@ -267,26 +207,6 @@ mod tests {
         assert_eq!(differing(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)], 3), [1]);
         assert_eq!(differing(&[(1, 7, 0), (2, 8, 0)], 3), [2], "one does not respond");
         assert_eq!(differing(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)], 3), [2, 3]);
-    }
-
-    #[test]
-    fn data_models_are_compared_at_the_newest_common_checksum() {
-        let reply = |sums: &[(u64, u32)]| {
-            let sum = |&(time_unix_ms, sum): &(u64, u32)| ModelSum { time_unix_ms, sum };
-            ModelKind::hash_reply(|_| sums.iter().map(sum).collect())
-        };
-        let differing = |replies: &[&[(u64, u32)]]| {
-            let replies =
-                (1..).zip(replies).map(|(id, sums)| (id, reply(sums))).collect::<Vec<_>>();
-            all_differing_members(&replies, 3).into_iter().collect::<Vec<_>>()
-        };
-        let all = [(10, 7), (20, 8), (30, 9)];
-        assert_eq!(differing(&[&all, &all[..2], &all[1..]]), [0_u64; 0]);
-        assert_eq!(differing(&[&all, &[(10, 7), (20, 5)], &all[1..]]), [2]);
-        // A member that has just started has no checksums. Another member may only have checksums for other points in
-        // time. Neither member can be compared.
-        assert_eq!(differing(&[&all, &[], &all]), [0_u64; 0]);
-        assert_eq!(differing(&[&all, &[(40, 1)], &all]), [0_u64; 0]);
     }
 
     /// Regression: in a cluster of five, a member started with wrong data if only two others responded.

@@ -329,8 +329,7 @@ pub struct StoredRetention {
     /// Only in backups: their compact revision.
     #[prost(int64, tag = "3")]
     pub compact_revision: i64,
-    /// Only in backups with rules that keep no history: the encoded table. Releases before 0.8.0 do not know such rules,
-    /// and read the fields above, which omit them.
+    /// Only in backups of release 0.8.0: the encoded table, which replaces the other fields.
     #[prost(bytes = "bytes", tag = "4")]
     pub complete: ::prost::bytes::Bytes,
     /// From level 8 on, and never in backups. Ordered by start.

@@ -362,7 +362,7 @@ pub struct HashRequest {
     #[prost(int64, tag = "1")]
     pub revision: i64,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashReply {
     /// As in HashKV.
     #[prost(uint32, tag = "1")]
@@ -372,22 +372,6 @@ pub struct HashReply {
     /// The feature level at which the hash was computed. Members may be a few entries apart.
     #[prost(uint32, tag = "3")]
     pub level: u32,
-    /// For each data model besides etcd's keys, checksums of the records that were written, at several times. Empty
-    /// from level 7 on.
-    #[prost(message, repeated, tag = "4")]
-    pub redis: ::prost::alloc::vec::Vec<ModelSum>,
-    #[prost(message, repeated, tag = "5")]
-    pub zookeeper: ::prost::alloc::vec::Vec<ModelSum>,
-    #[prost(message, repeated, tag = "6")]
-    pub dynamodb: ::prost::alloc::vec::Vec<ModelSum>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ModelSum {
-    /// The time on the cluster's clock, in milliseconds.
-    #[prost(uint64, tag = "1")]
-    pub time_unix_ms: u64,
-    #[prost(uint32, tag = "2")]
-    pub sum: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RejoinRequest {

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Account, Auth, AuthError};
-use crate::level::V0_3;
-use crate::{KeyRange, State};
+use crate::{KeyRange, State, legacy};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_proto::quorate::command::Command;
@@ -114,7 +113,7 @@ impl State {
         let (name, credential) = requester(command).ok_or(AuthError::UserEmpty)?;
         if let (Access::Lease(id), Credential::Revision(revision)) = (access, credential)
             && revision < self.auth.revision
-            && self.level() >= V0_3
+            && !legacy::accepts_old_token_for_lease(self.level())
             && self.has_keys(id)
         {
             return Err(AuthError::OldRevision);
@@ -265,13 +264,12 @@ impl Permissions<'_> {
     }
 
     /// Returns the range whose permission is checked. As in etcd, an empty range whose end equals its start requires
-    /// the permission for the start key. Before feature level 2, or if the end is before the start, the range is
-    /// returned unchanged. [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range) then decides
-    /// whether it is permitted.
+    /// the permission for the start key. If the end is before the start, the range is returned unchanged, and
+    /// [`RangeSet::contains_range`](super::range_set::RangeSet::contains_range) decides whether it is permitted.
     fn corrected<'r>(&self, range: KeyRange<'r>) -> KeyRange<'r> {
         match range {
             KeyRange::Span { start, end: Some(end) }
-                if end == start && self.state.level() >= V0_3 =>
+                if end == start && !legacy::checks_empty_range_literally(self.state.level()) =>
             {
                 KeyRange::Key(start)
             }

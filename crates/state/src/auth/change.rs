@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{Account, Auth, AuthError, ROLES, ROOT, SETTINGS, USERS};
-use crate::level::{self, Level};
-use crate::schema;
+use crate::level::Level;
+use crate::{legacy, schema};
 use quorate_proto::authpb::{Permission, Role, User, UserAddOptions};
 use quorate_proto::etcdserverpb::{
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
@@ -62,7 +62,7 @@ impl AuthChanges<'_> {
             return Err(AuthError::RootRoleNotExist);
         }
         self.auth.is_enabled = true;
-        if level >= level::V0_3 {
+        if !legacy::omits_auth_enabled_at(level) {
             // Record the auth revision at which auth was enabled. It is different each time that auth is enabled,
             // because disabling auth increases the revision.
             self.auth.enabled_at = self.auth.revision;

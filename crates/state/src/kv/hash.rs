@@ -11,10 +11,8 @@ use crate::State;
 use crate::compact::pins::Pin;
 use crate::compact::retained::{RecordReader, RetainedRecords, etcd_key, etcd_record};
 use crate::error::RequestError;
-use crate::level::V0_2;
 use crate::mvcc::record;
 use crate::revision::Revision;
-use crate::schema;
 use quorate_storage::{Backend, StorageError};
 
 /// A checksum of the history.
@@ -31,8 +29,6 @@ pub struct HashResult {
 /// The computation of a checksum.
 #[derive(Debug)]
 pub struct HashJob {
-    /// Whether the checksum is the same as etcd's for the same history.
-    is_etcd_hash: bool,
     kept_revision: i64,
     /// The job first searches for a key that is live at `hash_revision`. This is the key at which that search resumes.
     live_search_from: Option<Box<[u8]>>,
@@ -55,14 +51,11 @@ impl HashJob {
         if (1..compact_revision).contains(&hash_revision) {
             return Err(RequestError::Compacted);
         }
-        // Use etcd's checksum only from level 1 on. All members must agree, and older releases compute a different
-        // checksum.
-        let is_etcd_hash = state.level() >= V0_2;
-        let hash = if is_etcd_hash { crc32c::crc32c(b"key") } else { 0 };
+        // etcd begins with the name of its bucket.
+        let hash = crc32c::crc32c(b"key");
         Ok(HashJob {
-            is_etcd_hash,
             kept_revision: compact_revision,
-            live_search_from: is_etcd_hash.then(Box::default),
+            live_search_from: Some(Box::default()),
             empty_record: None,
             result: HashResult { hash, compact_revision, hash_revision },
             reader: RecordReader::new(compact_revision, hash_revision),
@@ -123,15 +116,9 @@ impl HashJob {
             kept_revision: self.kept_revision,
             retention: None,
         };
-        let is_etcd_hash = self.is_etcd_hash;
         let empty_record = &mut self.empty_record;
         let has_more =
             retained.step(state, &mut self.reader, records_max, &mut |revision, value| {
-                if !is_etcd_hash {
-                    *hash = crc32c::crc32c_append(*hash, &schema::record_key(revision));
-                    *hash = crc32c::crc32c_append(*hash, value);
-                    return Some(());
-                }
                 if let Some(empty) = empty_record.take_if(|empty| *empty < revision) {
                     *hash = crc32c::crc32c_append(*hash, &etcd_key(empty, false));
                 }

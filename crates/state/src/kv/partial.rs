@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn crash_between_parts_leaves_nothing_of_the_entry() {
-        let (filled, parts) = commits_at(level::V0_3);
+        let (filled, parts) = commits_at(level::LATEST);
         assert_eq!(parts.len(), 3);
         let before = pairs(&storage_after(&filled));
         for kept in 1..parts.len() {
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn records_above_the_revision_without_the_marker_are_damage() {
-        let (filled, mut parts) = commits_at(level::V0_3);
+        let (filled, mut parts) = commits_at(level::LATEST);
         parts[0].remove(schema::PARTIAL);
         assert!(State::open(storage_after(filled.iter().chain(&parts[..1])), OPTIONS).is_err());
     }

@@ -22,12 +22,11 @@ use super::key_range::KeyRange;
 use super::key_scan::KeyScan;
 use super::write::WriteTxn;
 use crate::compact::pins::Pin;
-use crate::level::V0_5;
 use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::response::RollbackResult;
 use crate::retention::Retention;
 use crate::revision::Revision;
-use crate::{Access, RequestError, State, records};
+use crate::{Access, RequestError, State, legacy, records};
 
 /// The maximum size of a rollback. For each key that was written after the target revision, the size includes the old
 /// pair, the current pair, and 256 bytes of overhead. The text of [`RequestError::RollbackTooLarge`] states both this
@@ -56,7 +55,7 @@ struct Selection {
     pairs: Vec<[Option<Revision>; 2]>,
     /// Whether a write after `seen_revision` has outdated the plan.
     is_outdated: bool,
-    /// Whether any write in the range outdates the plan, even that of a key with a lease. True below level 4.
+    /// Whether any write in the range outdates the plan, even that of a key with a lease.
     is_strict: bool,
     compact_revision: i64,
     retention: Arc<Retention>,
@@ -131,7 +130,7 @@ impl RollbackPlan {
                 bytes: 0,
                 pairs: Vec::new(),
                 is_outdated: false,
-                is_strict: state.level() < V0_5,
+                is_strict: legacy::outdates_rollback_by_any_write(state.level()),
                 compact_revision: state.compact_revision(),
                 retention: Arc::clone(&state.retention),
             },

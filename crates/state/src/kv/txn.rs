@@ -16,7 +16,7 @@ use super::range::View;
 use super::write::WriteTxn;
 use crate::State;
 use crate::error::RequestError;
-use crate::level::V0_6;
+use crate::legacy;
 use crate::mvcc::entry::{Entry, KeyVersion};
 use crate::mvcc::index::Traversal;
 use crate::mvcc::record::Pair;
@@ -92,7 +92,7 @@ struct Forecast<'r> {
     request: &'r TxnRequest,
     /// The meter before the Txn.
     began: Meter,
-    /// False below feature level 5, and once the forecast is made.
+    /// Whether the forecast is still to be made.
     is_pending: bool,
     /// What is left of [`CHEAP_STEPS`].
     cheap_steps: u64,
@@ -106,7 +106,7 @@ impl<'r> Forecast<'r> {
         Forecast {
             request,
             began: state.meter,
-            is_pending: state.level() >= V0_6,
+            is_pending: !legacy::skips_txn_forecast(state.level()),
             cheap_steps: CHEAP_STEPS,
             counted_steps: 0,
             has_deletions: false,
@@ -437,7 +437,7 @@ mod tests {
     use super::*;
     use crate::Limits;
     use crate::kv::write::PendingWrites;
-    use crate::level::{Level, V0_5};
+    use crate::level::{LATEST, Level, V0_5, V0_6};
     use crate::testing::put;
 
     fn compare(key: &'static str, result: CompareResult) -> Compare {
@@ -488,7 +488,7 @@ mod tests {
             txn(&scans(1), nested(7), nested(7)),
             txn(&guarded, nested(9), nested(7)),
         ] {
-            assert!(run_at(V0_6, &request).0);
+            assert!(run_at(LATEST, &request).0);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::range::{RangePlan, SizeLimit, View, read_with};
 use crate::State;
 use crate::digest::{EntryDigest, Subject};
 use crate::error::RequestError;
-use crate::level;
+use crate::legacy;
 use crate::mvcc::entry::KeyVersion;
 use crate::mvcc::index::{IndexWrite, Traversal};
 use crate::mvcc::record::{self, Pair, Record};
@@ -316,8 +316,7 @@ impl<'a> WriteTxn<'a> {
         self.state.queue_calls.forget(key, &mut self.pending.metadata);
         let is_full = self.pending.records.writes.len() >= PART_RECORDS
             || self.pending.part_key_bytes >= PART_KEY_BYTES;
-        // Commit in parts only from level 2 on: earlier releases cannot open a storage with a partial entry.
-        if is_full && self.state.level() >= level::V0_3 {
+        if is_full && !legacy::commits_deletions_whole(self.state.level()) {
             self.pending.part_key_bytes = 0;
             let part =
                 Layout::at(self.state.level()).entries(std::mem::take(&mut self.pending.records));

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::State;
 use super::error::RequestError;
-use super::level::V0_3;
+use super::legacy;
 use super::response::LeaseInfo;
 use super::schema::{self, damaged};
 use crate::copy::CopyError;
@@ -290,7 +290,7 @@ impl State {
         let expires_at_ms = expiry_ms(self.time_unix_ms, ttl_seconds);
         let lease = LeaseInfo { id, ttl_seconds, expires_at_ms };
         self.leases.add(lease);
-        if self.level() >= V0_3 {
+        if !legacy::leaves_keys_unattached(self.level()) {
             self.leases.adopt_keys();
         }
         pending.add_lease(&lease);

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::*;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
-use quorate_proto::quorate::command::{AuthChange, RaiseLevel, Rollback};
+use quorate_proto::quorate::command::{AuthChange, Rollback};
 use quorate_zookeeper::{self as zk, flag};
 
 use super::*;
@@ -223,13 +223,10 @@ fn full_history_leaves_room_for_locks_and_deletions_until_a_compaction() {
 }
 
 #[test]
-fn history_beyond_its_share_admits_locks_after_an_upgrade() {
-    let state = &mut State::at_level(level::V0_5);
-    let tight = Limits { etcd_with_history_bytes: 1, reserve_bytes: 0, ..ROOMY };
-    assert_eq!(entry(state, tight, &vec![put("k", ""); 3000]), ["ok"; 3000]);
-    let before = state.shares_of(100_000, &Limits::default());
-    state.run(Body::RaiseLevel(RaiseLevel { level: level::V0_6.0, ..Default::default() }).into());
-    let limits = Limits { disk_bytes: 1 << 30, ..state.shares_of(100_000, &before) };
+fn history_that_has_grown_without_a_share_admits_locks() {
+    let state = &mut State::latest();
+    assert_eq!(entry(state, ROOMY, &vec![put("k", ""); 3000]), ["ok"; 3000]);
+    let limits = Limits { disk_bytes: 1 << 30, ..state.shares_of(100_000, &Limits::default()) };
     let commands = [put("k", ""), grant(1), leased("lock", 1)];
     assert_eq!(entry(state, limits, &commands), ["HistoryFull", "ok", "ok"]);
 }
@@ -245,7 +242,6 @@ fn kept_values_count_but_do_not_displace_a_lock() {
             entry(&mut State::latest(), limits, &commands),
             ["ok", "ok", refusal, "ok", "ok"]
         );
-        assert_eq!(entry(&mut State::at_level(level::V0_4), limits, &commands), ["ok"; 5]);
     }
 }
 

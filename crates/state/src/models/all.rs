@@ -5,12 +5,10 @@ use quorate_data_model::DataModel as _;
 use quorate_storage::{Backend, StorageError};
 
 use super::kind::ModelKind;
-use super::redis;
 use super::store::{ModelExport, ModelPart, ModelStore};
-use super::sums::ModelSums;
-use crate::State;
 use crate::kv::write::PendingWrites;
-use crate::level::{Level, V0_8};
+use crate::level::Level;
+use crate::{State, legacy};
 
 /// The stores of all data models.
 #[derive(Debug)]
@@ -35,14 +33,8 @@ impl Models {
     /// Makes all later commands execute under the rules of `level`.
     pub(crate) fn set_level(&mut self, level: Level) {
         // Only Redis needs the level. A command of any other model specifies the rules that apply to it.
-        let Models { dynamodb, redis, zookeeper } = self;
-        redis.model.set_rules(redis::rules(level));
-        if level >= V0_8 {
-            // The digest replaces these checksums.
-            dynamodb.sums = None;
-            redis.sums = None;
-            zookeeper.sums = None;
-        }
+        let Models { dynamodb: _, redis, zookeeper: _ } = self;
+        redis.model.set_rules(legacy::redis_rules(level));
     }
 
     /// Adds the changes of the current entry to `pending`.
@@ -80,16 +72,5 @@ impl State {
             ModelKind::Redis => !self.models.redis.model.is_unused(),
             ModelKind::ZooKeeper => !self.models.zookeeper.model.is_unused(),
         }
-    }
-
-    /// Checksums of everything that was written to the data model, each with its time on the cluster's clock. If two
-    /// members have different checksums for the same time, their data differs. There are none from feature level 7 on.
-    pub fn model_sums(&self, kind: ModelKind) -> impl Iterator<Item = (u64, u32)> {
-        let sums = match kind {
-            ModelKind::DynamoDb => &self.models.dynamodb.sums,
-            ModelKind::Redis => &self.models.redis.sums,
-            ModelKind::ZooKeeper => &self.models.zookeeper.sums,
-        };
-        sums.iter().flat_map(ModelSums::saved)
     }
 }

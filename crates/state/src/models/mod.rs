@@ -4,7 +4,6 @@
 //! - `all`: the operations that the state performs on every model.
 //! - `reports`: notices and statistics for the front ends.
 //! - `store`: the records of one model.
-//! - `sums`: the checksums by which members are compared.
 //! - `redis`, `zookeeper`, `dynamodb`: the commands and reads of each model.
 
 pub(crate) mod all;
@@ -13,5 +12,4 @@ pub(crate) mod kind;
 pub(crate) mod redis;
 pub(crate) mod reports;
 pub(crate) mod store;
-pub(crate) mod sums;
 pub(crate) mod zookeeper;

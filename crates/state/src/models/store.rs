@@ -20,7 +20,6 @@ use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use crate::level::Level;
 use crate::models::kind::ModelKind;
-use crate::models::sums::ModelSums;
 use crate::records;
 use crate::schema::StoredPair;
 use crate::schema::{self, damaged};
@@ -46,8 +45,6 @@ pub(crate) struct ModelStore<M: DataModel> {
     pub(crate) model: M,
     /// Whether the current log entry has used the model.
     is_begun: bool,
-    /// `None` from feature level 7 on.
-    pub(crate) sums: Option<ModelSums>,
     pins: Pins,
     /// Outdated records that must be removed in the order of this queue. Tombstones come last.
     ordered: VecDeque<Stored>,
@@ -103,16 +100,12 @@ impl<M: StoredModel> ModelStore<M> {
         let pins = Pins::default();
         let ordered = VecDeque::new();
         let orphaned = Vec::new();
-        let sums = Some(ModelSums::default());
-        ModelStore { model, is_begun: false, sums, pins, ordered, orphaned, notices: Vec::new() }
+        ModelStore { model, is_begun: false, pins, ordered, orphaned, notices: Vec::new() }
     }
 
     /// Prepares the model for a log entry. Further calls for the same entry have no effect.
     pub(crate) fn begin(&mut self, time_ms: u64, seed: u64) {
         if !std::mem::replace(&mut self.is_begun, true) {
-            if let Some(sums) = &mut self.sums {
-                sums.note(time_ms, self.model.checksum());
-            }
             self.model.begin(time_ms, seed, self.is_pinned() || !self.ordered.is_empty());
         }
     }
@@ -283,12 +276,8 @@ impl ModelExport {
             }
         }
         if !std::mem::replace(&mut self.is_finished, true) {
-            if self.level > crate::level::V0_2 {
-                // Write the level under a key that earlier releases do not know, so that they refuse the file instead
-                // of misreading it.
-                let clock = self.clock_ms.to_be_bytes();
-                visit(MODELS_LEVEL.to_vec(), &[&self.level.0.to_be_bytes()[..], &clock].concat());
-            }
+            let clock = self.clock_ms.to_be_bytes();
+            visit(MODELS_LEVEL.to_vec(), &[&self.level.0.to_be_bytes()[..], &clock].concat());
             self.parts.iter().for_each(|part| visit(part.metadata.0.to_vec(), &part.metadata.1));
         }
         Ok(false)

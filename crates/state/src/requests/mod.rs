@@ -20,7 +20,6 @@ use quorate_storage::StorageError;
 
 use crate::digest::Subject;
 use crate::kv::write::{Changes, KEPT_RESPONSE_BYTES_MAX, PendingWrites};
-use crate::level::V0_4;
 use crate::response::Response;
 use crate::{RequestError, State, command};
 pub(crate) use table::Requests;
@@ -40,14 +39,16 @@ pub(crate) struct RequestKey {
     user: [u8; 4],
 }
 
-impl State {
+impl RequestKey {
     /// The key of `command`, if it has a request id.
-    pub(crate) fn request_key(&self, command: &Command) -> Option<RequestKey> {
-        let (id, content) = command.request.split_first_chunk().filter(|_| self.level() >= V0_4)?;
+    pub(crate) fn of(command: &Command) -> Option<RequestKey> {
+        let (id, content) = command.request.split_first_chunk()?;
         let user = crc32c::crc32c(command.user.as_bytes()).to_be_bytes();
         Some(RequestKey { id: *id, content: content.try_into().ok()?, user })
     }
+}
 
+impl State {
     /// Authorizes and executes `command`, unless it is a retry of a request that was already executed.
     pub(crate) fn execute_once(
         &mut self,

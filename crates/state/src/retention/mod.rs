@@ -1,10 +1,10 @@
-//! Retention: history of chosen prefixes that outlives compactions, from feature level 4 on.
+//! Retention: history of chosen prefixes that outlives compactions.
 //!
 //! Nothing is copied, and writes do no extra work. The versions stay in the index and in the storage, together with
-//! their stamps, because the deletion after a compaction spares them. In etcd's API, only watches see them, from
-//! level 6 on. All other calls refuse revisions below the compact revision.
+//! their stamps, because the deletion after a compaction spares them. In etcd's API, only watches see them. All other
+//! calls refuse revisions below the compact revision.
 //!
-//! From level 7 on, a rule may have no period. Such a *watch rule* keeps no versions, only what shows whether a
+//! A rule may have no period. Such a *watch rule* keeps no versions, only what shows whether a
 //! watch has missed something: tombstones at level 7, and marks without their names from level 8 on.
 //!
 //! The history lacks the writes with a lease. So after a return to etcd, the `version` of a key that had some can fall.
@@ -45,8 +45,8 @@ use quorate_proto::quorate::operate::{Moment, RetentionRule};
 
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
-use crate::level::{V0_6, V0_7, V0_8, V0_9};
-use crate::{KeyRange, Pin, RequestError, Response, State, schema};
+use crate::level::V0_9;
+use crate::{KeyRange, Pin, RequestError, Response, State, legacy, schema};
 pub use evict::plan_eviction;
 pub use names::plan_purge;
 pub use replay::{Replay, Replayed};
@@ -57,7 +57,7 @@ pub use table::{KEY_BYTES_MAX as RETENTION_KEY_BYTES_MAX, RETENTION_BYTES_DEFAUL
 pub use tombstones::{TOMBSTONE_BYTES, plan_forgetting};
 pub use trim::{Trim, plan_trim};
 
-/// The bucket of a backup that has the result of [`State::export_retention`]. etcd and earlier releases ignore it.
+/// The bucket of a backup that has the result of [`State::export_retention`]. etcd ignores it.
 pub const RETENTION_BUCKET: &str = "quorate_retention";
 
 impl State {
@@ -105,7 +105,9 @@ impl State {
         let compact_revision = self.compact_revision();
         let mut changed = Retention::clone(&self.retention);
         match &change.change {
-            Some(Change::Set(rule)) if !keeps_history(rule) && self.level() < V0_8 => {
+            Some(Change::Set(rule))
+                if !keeps_history(rule) && legacy::lacks_watch_rules(self.level()) =>
+            {
                 return Err(RequestError::RetentionInvalid);
             }
             Some(Change::Set(rule)) => {
@@ -127,7 +129,6 @@ impl State {
             Some(Change::Purge(purge)) => {
                 changed.purge(purge)?;
                 if let Some(forgotten) = &purge.forgotten
-                    && self.level() >= V0_8
                     && (1..=self.revision).contains(&forgotten.revision)
                 {
                     changed.forget_purged(KeyRange::new(&purge.key, &purge.range_end), forgotten);
@@ -135,7 +136,7 @@ impl State {
             }
             Some(Change::Summarize(_)) | None => return Err(RequestError::RetentionInvalid),
         }
-        if self.level() >= V0_7 {
+        if !legacy::lacks_retained_watches(self.level()) {
             changed.serve_watches(compact_revision);
         }
         changed.simplify(compact_revision)?;
@@ -153,7 +154,7 @@ impl State {
         // Revisions from etcd have no stamps. Without this moment, no time would select the current state once it has
         // been overwritten.
         let now = Moment { revision: self.revision, time_unix_ms: self.time_of_day_ms };
-        let lacks_time = oldest.time_unix_ms == 0 && self.level() >= V0_6;
+        let lacks_time = oldest.time_unix_ms == 0 && !legacy::omits_time_of_new_rule(self.level());
         changed.follow_rules(oldest, lacks_time.then_some(now));
     }
 
@@ -178,7 +179,9 @@ impl State {
     /// Drops the purges that a compaction has made obsolete, because their spans spell the purged keys.
     pub(crate) fn drop_obsolete_purges(&mut self, pending: &mut PendingWrites) {
         let compact_revision = self.compact_revision();
-        if self.level() < V0_8 || !self.retention.has_obsolete_purge(compact_revision) {
+        if legacy::keeps_obsolete_purges(self.level())
+            || !self.retention.has_obsolete_purge(compact_revision)
+        {
             return;
         }
         let mut changed = Retention::clone(&self.retention);

@@ -1,4 +1,4 @@
-//! Chooses the [tombstones](super::tombstones) that a purge forgets, from feature level 7 on. They show the names of
+//! Chooses the [tombstones](super::tombstones) that a purge forgets. They show the names of
 //! deleted keys.
 //!
 //! The spans that record this do not expire, so their bounds must not spell the name either. A purge therefore forgets

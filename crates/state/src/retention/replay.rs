@@ -1,4 +1,4 @@
-//! The events of a range up to the compact revision, from its retained history. From feature level 6 on.
+//! The events of a range up to the compact revision, from its retained history.
 //!
 //! ```text
 //! Replay::new, Replay::step   find the first events in the index, and the gaps     read lock, each time

@@ -15,7 +15,7 @@ use super::summary_tests::summaries;
 use super::tests::{change, evictions, purge, purge_with_name, restored, set, trims};
 use super::*;
 use crate::kv::key_range::prefix_end;
-use crate::level::Level;
+use crate::level::{Level, V0_6, V0_7, V0_8};
 use crate::mvcc::record::{self, Pair};
 use crate::testing::{OPTIONS, delete, own, put};
 use crate::{Event, EventKind, HistoryLimits, Import, ImportOptions};

@@ -11,6 +11,7 @@ use super::table::shared_len;
 use super::tests::{change, purge_with_name, restored, set};
 use super::watch_rule_tests::{has_record_of, scrambled, stores};
 use super::*;
+use crate::level::V0_8;
 use crate::testing::{delete, own, put};
 use crate::{EventKind, Export};
 

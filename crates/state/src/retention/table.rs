@@ -111,7 +111,7 @@ fn advance(moment: &mut Option<Moment>, to: Option<Moment>) {
     }
 }
 
-/// Whether `rule` keeps past versions. Otherwise it is a watch rule, which needs feature level 7.
+/// Whether `rule` keeps past versions. Otherwise it is a watch rule.
 pub fn keeps_history(rule: &RetentionRule) -> bool {
     rule.keep_seconds > 0
 }
@@ -135,6 +135,7 @@ impl Retention {
     /// `None` if `encoded` is malformed.
     pub(crate) fn decode(encoded: &[u8]) -> Option<Retention> {
         let mut stored = StoredRetention::decode(encoded).ok()?;
+        // Release 0.8.0 nests the table in its backups.
         if !stored.complete.is_empty() {
             stored = StoredRetention::decode(stored.complete).ok()?;
         }
@@ -171,19 +172,10 @@ impl Retention {
     pub(super) fn exported(&self, compact_revision: i64) -> Option<Vec<u8>> {
         let mut table = self.for_backup(compact_revision);
         table.0.compact_revision = compact_revision;
-        let complete = table.stored()?;
-        if !self.has_watch_rule() {
-            return Some(complete);
-        }
-        // Earlier releases can restore the file, so give them a table that they understand.
-        table.0.rules.retain(keeps_history);
-        table.follow_rules(Moment { revision: compact_revision.max(1), time_unix_ms: 0 }, None);
-        // The table only shrinks, so it fits.
-        table.simplify(compact_revision).ok();
-        Some(StoredRetention { complete: complete.into(), ..table.0 }.encode_to_vec())
+        table.stored()
     }
 
-    /// Whether a rule keeps no history, which needs feature level 7.
+    /// Whether a rule keeps no history.
     pub(crate) fn has_watch_rule(&self) -> bool {
         !self.0.rules.iter().all(keeps_history)
     }
@@ -202,7 +194,7 @@ impl Retention {
         }
     }
 
-    /// Whether watches can start from some of the history, which needs feature level 6.
+    /// Whether watches can start from some of the history.
     pub(crate) fn serves_watches(&self) -> bool {
         self.0.spans.iter().any(|span| span.watch_from > 0)
     }

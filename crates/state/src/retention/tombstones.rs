@@ -1,4 +1,4 @@
-//! Bounds the tombstones that a rule keeps only for watches, from feature level 6 on. From level 8 on, rules without
+//! Bounds the tombstones that a rule keeps only for watches. From level 8 on, rules without
 //! values have a [summary](super::summary) instead.
 //!
 //! When a compaction removes all versions of a deleted key, nothing would show that a watch has missed them. So under a

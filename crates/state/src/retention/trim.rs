@@ -15,7 +15,6 @@ use super::table::keeps_history;
 use crate::State;
 use crate::kv::key_range::prefix_end;
 use crate::kv::key_scan::KeyScan;
-use crate::level::V0_8;
 use crate::mvcc::entry::Entry;
 
 /// What a version takes besides its pair: its place in the index, and its stamp.
@@ -173,8 +172,8 @@ pub fn plan_trim<S: Deref<Target = State>>(
     let first_kept = newest.by_end.keys().next().copied().unwrap_or(i64::MAX);
     let is_over =
         |it: &Moment| (1..=period.start_ms).contains(&it.time_unix_ms) && it.revision < first_kept;
-    // From level 7 on, the same goes for a user's purges, whose spans spell the purged keys.
-    let purges = state.retention.purges(&rule).filter(|_| state.level() >= V0_8);
+    // The same goes for a user's purges, whose spans spell the purged keys.
+    let purges = state.retention.purges(&rule);
     let expired = state.retention.evictions(&rule).chain(purges).filter(is_over);
     let oldest = expired.chain(newest.oldest(state)).max_by_key(|it| it.revision);
 

@@ -9,7 +9,7 @@ use quorate_storage::memory::Memory;
 use super::replay_tests::{compact_all, forgettings, grant, put_leased, revisions};
 use super::tests::{change, purge_with_name, restored, set, trims};
 use super::*;
-use crate::level::Level;
+use crate::level::{LATEST, Level, V0_7, V0_8};
 use crate::testing::{OPTIONS, delete, own, put};
 
 const BYTES_KEPT: u64 = 10_000;
@@ -158,15 +158,15 @@ fn quiet_watches_outlive_locks_of_any_name() {
 }
 
 #[test]
-fn purge_forgets_the_name_from_level_7_on() {
-    for (level, is_left) in [(V0_7, true), (V0_8, false)] {
+fn purge_forgets_the_name() {
+    for level in [V0_8, LATEST] {
         let mut state = State::at_level(level);
         state.run_at(1, &[set("a/", 60, 0)]);
         leak_and_purge(&mut state, "a/token");
         compact_all(&mut state);
-        assert_eq!(has_record_of(&state, "a/token"), is_left);
-        assert_eq!(plan_purge(&|| &state, b"a/", b"a0").is_some(), is_left);
-        assert_eq!(revisions(&state, "a/*", 3, false).is_some(), is_left);
+        assert!(!has_record_of(&state, "a/token"));
+        assert!(plan_purge(&|| &state, b"a/", b"a0").is_none());
+        assert_eq!(revisions(&state, "a/*", 3, false), None);
         assert_eq!(revisions(&state, "a/*", 4, true), Some(vec![]));
         assert_eq!(revisions(&state, "a/other/*", 1, true), Some(vec![]));
     }
@@ -186,8 +186,8 @@ fn purged_name_is_nowhere_after_a_compaction() {
 }
 
 #[test]
-fn purged_name_expires_with_the_period_of_its_rule_from_level_7_on() {
-    for (level, is_left) in [(V0_7, true), (V0_8, false)] {
+fn purged_name_expires_with_the_period_of_its_rule() {
+    for level in [V0_8, LATEST] {
         let mut state = State::at_level(level);
         state.run_at(1, &[set("a/", 60, 0), put("a/token", ""), delete("a/token")]);
         let purge = Purge {
@@ -202,7 +202,7 @@ fn purged_name_expires_with_the_period_of_its_rule_from_level_7_on() {
         assert_eq!(state.retention.purged(b"a/token"), 3);
         state.run_at(62_000, &trims(&state, 62_000));
         state.finish_compaction(100);
-        assert_eq!(stores(&state, "token"), is_left);
+        assert!(!stores(&state, "token"));
     }
 }
 
@@ -275,15 +275,17 @@ fn purges_leave_the_quiet_prefixes_of_other_directories() {
 }
 
 #[test]
-fn backup_has_the_watch_rule_where_earlier_releases_do_not_look() {
+fn backup_has_the_watch_rule() {
     let mut state = installed();
     state.run_at(1, &[set("a/", 60, 0), put("b", ""), delete("b")]);
     compact_all(&mut state);
     let copy = restored(&state, state.compact_revision());
     assert_eq!((copy.level(), copy.retention_rules()), (V0_8, state.retention_rules()));
 
-    let earlier = StoredRetention::decode(&state.export_retention().unwrap().1[..]).unwrap();
-    assert_eq!(earlier.rules, state.retention_rules()[1..]);
-    let spans = Vec::from_iter(earlier.spans.iter().map(|it| (&it.start[..], it.watch_from)));
-    assert_eq!(spans, [(&b"a/"[..], 1), (b"a0", 0)]);
+    // Release 0.8.0 writes an outer table without the watch rules.
+    let complete = state.export_retention().unwrap().1.into();
+    let rules = state.retention_rules()[1..].to_vec();
+    let nested = StoredRetention { rules, complete, ..StoredRetention::default() };
+    let decoded = Retention::decode(&nested.encode_to_vec()).unwrap();
+    assert_eq!(decoded.rules(), state.retention_rules());
 }

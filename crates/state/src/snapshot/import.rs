@@ -14,7 +14,8 @@ use crate::compact::COMPACT_REVISION_NONE;
 use crate::kv::event::EventKind;
 use crate::lease::LEASE_TTL_SECONDS_MAX;
 use crate::lease::{self, expiry_ms};
-use crate::level::{self, Level, UnsupportedLevel, V0_2, V0_4, V0_5, V0_7, V0_8};
+use crate::legacy;
+use crate::level::{self, Level, UnsupportedLevel};
 use crate::mvcc::record::{Pair, Record};
 use crate::records::Layout;
 use crate::response::LeaseInfo;
@@ -43,8 +44,8 @@ const BACKLOG_BYTES_MAX: usize = 16 << 20;
 /// data wins against a member without it.
 const INITIAL_POSITION: Position = Position { index: 1, term: 0, leader: 0 };
 
-/// The key under which a backup stores the feature level and the clock of its cluster. Backups of level 1 do not have
-/// this key.
+/// The key under which a backup stores the feature level and the clock of its cluster. Backups of release 0.2.0 do not
+/// have this key.
 pub(crate) const MODELS_LEVEL: &[u8] = b"level";
 
 /// The reason why a file cannot be imported.
@@ -113,7 +114,7 @@ impl<'a> Import<'a> {
             newest: 1,
             records: 0,
             bump_revision: 0,
-            level: V0_2,
+            level: legacy::IMPORT_LEVEL_MIN,
             clock_ms: CLOCK_MS,
             leases: Vec::new(),
             retention: Retention::default(),
@@ -121,9 +122,9 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Starts the import of a copy, which needs feature level 6.
+    /// Starts the import of a copy.
     pub fn of_copy(backend: &'a dyn Backend) -> Self {
-        Import { level: V0_7, ..Import::new(backend) }
+        Import { level: legacy::IMPORT_LEVEL_OF_COPY, ..Import::new(backend) }
     }
 
     /// Turns the state of another cluster in `backend` into an imported one, and returns its revision. Everything stays,
@@ -259,7 +260,7 @@ impl<'a> Import<'a> {
             let text = format!("the times and authors at {number:02x?} are malformed");
             return Err(ImportError::Malformed(text));
         };
-        self.level = self.level.max(V0_4);
+        self.level = self.level.max(legacy::IMPORT_LEVEL_OF_STAMPS);
         self.batch_bytes += block.len();
         self.batch
             .put(schema::stamps_key(i64::from_be_bytes(number)), Bytes::copy_from_slice(block));
@@ -276,10 +277,13 @@ impl<'a> Import<'a> {
     pub fn retention(&mut self, encoded: &[u8]) -> Result<(), ImportError> {
         let malformed = || ImportError::Malformed("the retention rules are malformed".into());
         self.retention = Retention::decode(encoded).ok_or_else(malformed)?;
-        self.level = self.level.max(if self.retention.serves_watches() { V0_7 } else { V0_5 });
-        if self.retention.has_watch_rule() {
-            self.level = self.level.max(V0_8);
-        }
+        self.level = self.level.max(if self.retention.has_watch_rule() {
+            legacy::IMPORT_LEVEL_OF_WATCH_RULES
+        } else if self.retention.serves_watches() {
+            legacy::IMPORT_LEVEL_OF_RETAINED_WATCHES
+        } else {
+            legacy::IMPORT_LEVEL_OF_RULES
+        });
         Ok(())
     }
 
@@ -310,7 +314,10 @@ impl<'a> Import<'a> {
         let requested = options.compacted.map_or(COMPACT_REVISION_NONE, |(requested, _)| requested);
         self.retention.finish_import(requested);
         if options.is_copy {
-            assert!(self.level >= V0_7, "the import was started for a copy");
+            assert!(
+                self.level >= legacy::IMPORT_LEVEL_OF_COPY,
+                "the import was started for a copy"
+            );
             // Other clusters do this when they rise to that level.
             self.retention.serve_watches(requested);
         }

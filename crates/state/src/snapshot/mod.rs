@@ -39,17 +39,7 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     /// Creates a snapshot of the current state.
     pub fn new(state: &State) -> Self {
-        SnapshotReader::with_progress(state, state.progress())
-    }
-
-    /// Creates a snapshot without the digest, which begins anew after a restore anyway. An earlier `quoratectl` reads
-    /// the position before it checks the feature level, and would report a position with a digest as damage.
-    pub fn for_backup(state: &State) -> Self {
-        let progress = state.progress().map(|progress| Progress { digest: None, ..progress });
-        SnapshotReader::with_progress(state, progress)
-    }
-
-    fn with_progress(state: &State, progress: Option<Progress>) -> Self {
+        let progress = state.progress();
         let models = state.models.parts();
         let first = schema::record_key(Revision::default());
         let end = schema::record_key(Revision::first(state.revision() + 1));

@@ -1,4 +1,4 @@
-//! Stamps: the time and the author of each revision, from feature level 3 on.
+//! Stamps: the time and the author of each revision.
 //!
 //! Stamps are stored separately from the records, so that pairs and their hashes stay the same as in etcd. All stamps
 //! are also kept in memory, in encoded blocks.

@@ -9,7 +9,7 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::operate::{Change, ListChangesRequest};
 use quorate_storage::memory::Memory;
 
-use crate::level::{V0_3, V0_4};
+use crate::level::{LATEST, V0_3, V0_4};
 use crate::testing::{OPTIONS, by, delete, own, put};
 use crate::{Export, HashJob, Import, ImportOptions, RequestError, State};
 
@@ -83,7 +83,7 @@ fn changes_have_their_time_and_author() {
 
 #[test]
 fn earlier_levels_store_no_stamps_and_hashes_ignore_them() {
-    let [mut old, mut new] = [V0_3, V0_4].map(State::at_level);
+    let [mut old, mut new] = [V0_3, LATEST].map(State::at_level);
     let hashes = [&mut old, &mut new].map(|state| {
         state.run_at(1000, &[by("ana", put("a", "1"))]);
         let mut job = HashJob::new(state, 0).unwrap();

@@ -1,8 +1,7 @@
 //! The envelope of a command: the limits and the wall clock time that the proposing member attaches to it.
 //!
-//! Limits and clocks differ between members, so `apply` may use only the values that are in the log. Members of release
-//! 0.3.0 cannot read an envelope, so commands get an envelope only from feature level 3 on. A command without an
-//! envelope is applied as in release 0.3.0.
+//! Limits and clocks differ between members, so `apply` may use only the values that are in the log. The log entries
+//! of release 0.3.0 have no envelope, and are applied as in that release.
 
 use super::settings::Settings;
 use crate::codec::{Reader, put_number};

@@ -5,6 +5,7 @@ use quorate_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRe
 use quorate_proto::quorate::command::command::Body;
 
 use super::*;
+use crate::level::{V0_4, V0_5};
 use crate::testing::{by, delete, put};
 use crate::{AuthError, Response};
 
@@ -84,7 +85,7 @@ fn keys_with_leases_are_left_alone() {
 #[test]
 fn keys_that_are_left_alone_do_not_outdate_a_plan_from_level_4_on() {
     for (level, key, is_applied) in
-        [(V0_5, "lock", true), (V0_5, "a", false), (crate::level::V0_4, "lock", false)]
+        [(V0_5, "lock", true), (V0_5, "a", false), (V0_4, "lock", false)]
     {
         let mut state = State::at_level(level);
         let grant = Body::LeaseGrant(LeaseGrantRequest { id: 1, ttl: 60 }).into();

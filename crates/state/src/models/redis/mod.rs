@@ -5,23 +5,11 @@
 
 mod apply;
 
-use quorate_redis::{Keyspace, Rules};
+use quorate_redis::Keyspace;
 
-use crate::level::{Level, V0_3, V0_4, V0_5, V0_6};
 use crate::models::kind::ModelKind;
 use crate::models::store::StoredModel;
 
 impl StoredModel for Keyspace {
     const KIND: ModelKind = ModelKind::Redis;
-}
-
-/// The rules by which commands are executed at `level`.
-pub(super) fn rules(level: Level) -> Rules {
-    match level {
-        _ if level >= V0_6 => Rules::Level5,
-        _ if level >= V0_5 => Rules::Level4,
-        _ if level >= V0_4 => Rules::Level3,
-        _ if level >= V0_3 => Rules::Level2,
-        _ => Rules::Level1,
-    }
 }
