@@ -21,7 +21,8 @@ use quorate_raft::{
     check_others_stopped, find_added, find_cluster, find_members, force_new_cluster,
     newest_membership, record_force_flag, rejoin_check, wait_for_upgraded_majority,
 };
-use quorate_state::level::{ClusterVersion, FLOOR, Level, V0_2};
+use quorate_state::IMPORT_LEVEL_MIN;
+use quorate_state::level::{ClusterVersion, FLOOR, Level};
 use quorate_tasks::clock;
 
 use super::alone::{self, ListedElsewhere, ListedMembers};
@@ -431,7 +432,7 @@ impl<P: MemberFiles> Boot<P> {
                 );
             }
             // The leader will send the other member's data as a snapshot.
-            let level = if chosen.is_some() { V0_2 } else { plan.level };
+            let level = if chosen.is_some() { IMPORT_LEVEL_MIN } else { plan.level };
             let cluster_version = ClusterVersion { level, incarnation };
             self.files.claim(identity, cluster_version).map_err(BootError::Files)?;
         }

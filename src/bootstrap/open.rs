@@ -16,7 +16,8 @@ use quorate_raft::log::LogStore;
 use quorate_raft::types::MemberNode;
 use quorate_raft::{BaseSnapshot, SledStateDir, newest_membership};
 use quorate_space::DiskAccount;
-use quorate_state::level::{ClusterVersion, V0_2};
+use quorate_state::IMPORT_LEVEL_MIN;
+use quorate_state::level::ClusterVersion;
 use quorate_state::{Options, Position, State};
 use quorate_storage::StorageError;
 use quorate_storage::sled::{DamagedValue, SledBackend, SledOptions};
@@ -264,7 +265,7 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         self.data_dir.switch_to(staging)?;
         self.data_dir.remove_stale_states()?;
         self.data_import = Some(data_import);
-        self.claim(identity, ClusterVersion { level: V0_2, incarnation })
+        self.claim(identity, ClusterVersion { level: IMPORT_LEVEL_MIN, incarnation })
     }
 
     fn open(self, identity: Identity) -> Result<OpenedFiles, OpenError> {

@@ -86,19 +86,19 @@ pub const LATEST: Level = Level(LEVELS.len() as u32 - 1);
 pub const FLOOR: Level = Level(7);
 
 /// The feature level of release 0.2.0.
-pub const V0_2: Level = Level(1);
+pub(crate) const V0_2: Level = Level(1);
 /// The feature level of release 0.3.0.
-pub const V0_3: Level = Level(2);
+pub(crate) const V0_3: Level = Level(2);
 /// The feature level of release 0.4.0.
-pub const V0_4: Level = Level(3);
+pub(crate) const V0_4: Level = Level(3);
 /// The feature level of release 0.5.0.
-pub const V0_5: Level = Level(4);
+pub(crate) const V0_5: Level = Level(4);
 /// The feature level of release 0.6.0.
-pub const V0_6: Level = Level(5);
+pub(crate) const V0_6: Level = Level(5);
 /// The feature level of release 0.7.0.
-pub const V0_7: Level = Level(6);
+pub(crate) const V0_7: Level = Level(6);
 /// The feature level of release 0.8.0.
-pub const V0_8: Level = Level(7);
+pub(crate) const V0_8: Level = Level(7);
 
 /// The feature level of release 0.9.0. Wherever `apply` computes or stores something differently from release 0.8.0, it
 /// checks this level.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quorate::api::etcd::Api;
 use quorate::bootstrap::{self, Boot, InitialMembership, OpenedFiles};
 use quorate::identity::{ClusterId, Identity, MemberId};
-use quorate::level::{self, ClusterVersion, Level, V0_2};
+use quorate::level::{self, ClusterVersion, Level};
 use quorate::limits;
 use quorate::member::{
     AuthOptions, AutoCompaction, Client, CompactionPace, CorruptionChecks, Error, Member,
@@ -22,6 +22,7 @@ use quorate::raft::log::LogStore;
 use quorate::raft::peers::Peers;
 use quorate::raft::types::MemberNode;
 use quorate::raft::{BaseSnapshot, Node, NodeOptions, PeerService, Problem};
+use quorate::state::IMPORT_LEVEL_MIN;
 use quorate::state::{Options, Position, State};
 use quorate::tasks::{self, Environment, Scope};
 use quorate::wal::sim::{Loss, SimDisk};
@@ -751,7 +752,7 @@ impl bootstrap::MemberFiles for MemberFiles {
         etcd_data
             .fill(&self.state_dir, members, incarnation)
             .map_err(|error| Refusal(error.to_string()))?;
-        self.claim(identity, ClusterVersion { level: V0_2, incarnation })
+        self.claim(identity, ClusterVersion { level: IMPORT_LEVEL_MIN, incarnation })
     }
 
     fn open(self, identity: Identity) -> Result<OpenedFiles, Refusal> {
