@@ -28,14 +28,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use contents::{
-    Contents, etcd_database, find_set_aside, has_content, has_data, has_log, is_set_aside,
-    log_entries, names_in,
+    Contents, find_set_aside, has_content, has_data, has_log, is_set_aside, log_entries, names_in,
 };
 pub use error::DataDirError;
 use error::at;
 pub use files::try_lock;
 use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_ancestors};
 use names::{APPLIED, CURRENT, DISCOVERED, IDENTITY, MEMBER, REPLAYING, STATE, STATE_PREFIX, WAL};
+pub use placeholder::etcd_database;
 pub use self_repair::{
     has_diverged, has_diverged_copy, lock_damaged, set_aside, take_continue_alone,
 };

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::names::{
-    DAMAGED_PREFIX, DATABASE, IDENTITY, LOCK, MEMBER, OLD_PREFIX, RESTORE, SNAP, STATE,
-    TAKEOVER_LOG, WAL,
+    DAMAGED_PREFIX, IDENTITY, LOCK, MEMBER, OLD_PREFIX, RESTORE, SNAP, STATE, TAKEOVER_LOG, WAL,
 };
 use super::placeholder;
 
@@ -90,11 +89,6 @@ pub fn log_entries(wal_dir: &Path) -> io::Result<Vec<OsString>> {
     // The identity and the oldest segment come first. Without them, the rest is not mistaken for a whole log.
     names.sort();
     Ok(names)
-}
-
-/// The path of etcd's database, or of its placeholder, in the directory `member`.
-pub fn etcd_database(member: &Path) -> PathBuf {
-    member.join(SNAP).join(DATABASE)
 }
 
 /// Whether `name` is that of a directory with files that self-repair or the operator has set aside.

@@ -8,9 +8,8 @@
 
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::contents::etcd_database;
 use super::error::{DataDirError, at};
 use super::files::{create_unsynced, replace_file, sync};
 use super::names::{DATABASE, SNAP};
@@ -18,6 +17,11 @@ use super::names::{DATABASE, SNAP};
 /// The content. Later releases recognise the file by it, so it must not change.
 const TEXT: &str = "This is not a database, and no backup. Quorate keeps this file for scripts that look for etcd's.\n\
                     To save the data, run: quoratectl snapshot save FILE\n";
+
+/// The path of etcd's database, or of the placeholder, in the directory `member`.
+pub fn etcd_database(member: &Path) -> PathBuf {
+    member.join(SNAP).join(DATABASE)
+}
 
 /// Whether `member` has the placeholder, and not the database of an etcd.
 pub(super) fn exists(member: &Path) -> bool {

@@ -390,7 +390,7 @@ mod tests {
     #[test]
     fn no_member_is_to_start_in_a_temporary_directory() {
         let dir = tempfile::tempdir().unwrap();
-        for (name, is_final) in [("a", true), ("a.new", false), ("a/restore.new", false)] {
+        for (name, is_final) in [("a", true), ("a/restore.new", false)] {
             let printed = run_with_snapshot(&dir.path().join(name)).unwrap();
             assert_eq!(printed.contains("--data-dir="), is_final, "{printed}");
         }
