@@ -515,7 +515,6 @@ async fn publish(
     }
     member.cluster.publish(&worker).await;
     member.cluster.wait_joined().await;
-    member.cluster.publish_memory(&worker).await;
     member.maintenance.compare_at_start().await;
     member.node().health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;
     ZooKeeperService::of(&member).publish_config(&worker).await;

@@ -37,7 +37,7 @@ struct RestoreOptions {
     /// the settings describe no cluster.
     #[serde(default)]
     members_from_settings: bool,
-    /// Missing for a copy, so that earlier releases refuse the file instead of starting a cluster that accepts writes.
+    /// Missing for a copy, which keeps its revisions.
     #[serde(default)]
     bump_revision: i64,
     mark_compacted: bool,
@@ -120,7 +120,6 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     // Avoid the id 0, which means that there is no data.
     let parent = history.map_or(incarnation, u64::from) << 32;
     let id = parent | u64::from(fastrand::u32(1..));
-    // Members of earlier releases compute the same digest.
     let digest = parent | u64::from(hash.max(1));
     let restore = Some(Restore { digest, bump_revision: bump_revision.cast_unsigned() });
     Ok(Some(DataImport {

@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     /// Publishes this member again if the state lacks its memory.
-    pub async fn publish_memory(&self, worker: &Arc<Worker>) {
+    async fn publish_memory(&self, worker: &Arc<Worker>) {
         let Some(bytes) = self.options.process_bytes_max else { return };
         let id = self.identity.member_id.0;
         let published = self.reads.state().await.members().get(&id).map(|it| it.memory_bytes);
@@ -209,7 +209,8 @@ impl Cluster {
         }
     }
 
-    /// Repeats [`Cluster::publish_memory`] forever. Once is not enough, because a delayed attempt from before a restart
+    /// Publishes this member again whenever the state lacks its memory. Once is not enough,
+    /// because a delayed attempt from before a restart
     /// can replace what was published.
     pub async fn keep_memory_published(&self, worker: &Arc<Worker>) {
         loop {

@@ -150,14 +150,8 @@ pub async fn bootstrap_plan(
             Finding::Undecided => {}
         }
         if survey.is_log_due(now, DOWN_ELECTION_TIMEOUTS * election_timeout) {
-            let reason = if let Some(outdated) = peers.outdated_members() {
-                log_outdated(&outdated)
-            } else if round.has_other_data && round.count(Standing::Unsure) == 0 {
-                survey.log_other_data(peers)
-            } else {
-                round.log_reason(max_wait.saturating_sub(waited), errors)
-            };
-            waiting.set_reason(&reason);
+            let left = max_wait.saturating_sub(waited);
+            waiting.set_reason(&survey.log_reason(peers, &round, left, errors));
         }
         tokio::time::sleep(limits::JOIN_RETRY).await;
     }
@@ -226,6 +220,27 @@ impl<'a> Survey<'a> {
                 LogProbe::Blank => self.with_data.remove(other),
                 LogProbe::Silent => continue,
             };
+        }
+    }
+
+    /// Logs and returns why the member does not start; see [`Round::log_reason`].
+    fn log_reason(
+        &self,
+        peers: &Peers,
+        round: &Round<'_>,
+        left: Duration,
+        errors: Option<String>,
+    ) -> String {
+        if let Some(outdated) = peers.outdated_members() {
+            let reason = format!(
+                "this member is new, and cannot start beside {outdated}: upgrade the other members first"
+            );
+            tracing::warn!("{reason}");
+            reason
+        } else if round.has_other_data && round.count(Standing::Unsure) == 0 {
+            self.log_other_data(peers)
+        } else {
+            round.log_reason(left, errors)
         }
     }
 
@@ -430,15 +445,6 @@ impl Round<'_> {
         }
         error.map_or_else(|| reason.to_owned(), |error| format!("{reason} ({error})"))
     }
-}
-
-/// Logs and returns that this member waits for the `outdated` members.
-fn log_outdated(outdated: &str) -> String {
-    let reason = format!(
-        "this member is new, and cannot start beside {outdated}: upgrade the other members first"
-    );
-    tracing::warn!("{reason}");
-    reason
 }
 
 /// What the `answer` of `member` shows about its data.

@@ -20,8 +20,8 @@ use super::applied_marker::{AppliedMarker, Past};
 /// The size of the file. It is overwritten in place, which also works on a full disk.
 const FILE_BYTES: usize = 96;
 
-/// Ends every line, to show that the process has also maintained the [`AppliedMarker`]. Release 0.4.0 ignores the words
-/// after the numbers, and overwrites them.
+/// Ends every line, to show that the process has also maintained the [`AppliedMarker`]. The files of release 0.4.0
+/// lack it.
 const TRACKED: &str = "tracked";
 /// See [`Crash::is_flagged`].
 const FLAGGED: &str = "flagged";

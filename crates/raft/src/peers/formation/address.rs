@@ -98,7 +98,6 @@ mod tests {
 
     use super::*;
     use crate::peers::TcpConnector;
-    use crate::peers::health::Succession;
 
     #[test]
     fn only_an_own_name_or_an_address_is_this_member() {
@@ -132,8 +131,8 @@ mod tests {
         peers.set_configured_urls(vec!["http://own:2380".to_owned()]);
         let mut request = Request::post(format!("http://{host}:2380/")).body(()).unwrap();
         *request.headers_mut() = caller.request(3, ()).into_parts().0.into_headers();
-        let succession = Succession::default().encode();
-        request.headers_mut().insert("quorate-succession", succession.parse().unwrap());
+        // The leader reports that it has a majority.
+        request.headers_mut().insert("quorate-succession", "0,,0,".parse().unwrap());
         peers.mark_if_misdirected(&mut request);
         let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
         peers.check_leader(&metadata).expect_err("the call is refused");

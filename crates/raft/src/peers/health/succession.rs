@@ -54,7 +54,7 @@ impl Succession {
     }
 
     /// Commas separate the fields, to which later releases may append. Spaces separate ids.
-    pub(in crate::peers) fn encode(&self) -> String {
+    pub(super) fn encode(&self) -> String {
         let list = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
         let lacks_majority = u8::from(self.lacks_majority);
         format!("{lacks_majority},{},{},{}", list(&self.order), self.favorites, list(&self.cut_off))
