@@ -209,9 +209,8 @@ impl Cluster {
         }
     }
 
-    /// Publishes this member again whenever the state lacks its memory. Once is not enough,
-    /// because a delayed attempt from before a restart
-    /// can replace what was published.
+    /// Publishes this member again whenever the state lacks its memory. Once is not enough, because a delayed
+    /// attempt from before a restart can replace what was published.
     pub async fn keep_memory_published(&self, worker: &Arc<Worker>) {
         loop {
             tokio::time::sleep(PUBLISH_RETRY).await;
