@@ -55,6 +55,12 @@ fn respond(mut client: impl Write, status: &str, body: &str) -> io::Result<()> {
     client.flush()
 }
 
+/// Checks that the client gets the [`EMPTY_LISTING`].
+fn assert_is_listed(operator: &Operator) {
+    let error = operator.error("list URL");
+    assert!(error.contains("there is no backup in s3://bucket/a"), "{error}");
+}
+
 /// Regression: the signature covered the normal form of the host, but the request had the typed one, such as `HOST:443`.
 #[test]
 fn host_is_sent_as_it_is_signed() {
@@ -66,7 +72,7 @@ fn host_is_sent_as_it_is_signed() {
     // The bucket's client uses no proxy.
     let proxy = with_server("http://127.0.0.1:", |client| respond(&client, "403 Forbidden", ""));
     operator.environment.push(("ALL_PROXY", proxy.environment[0].1.clone()));
-    operator.run("list URL");
+    assert_is_listed(&operator);
 }
 
 #[test]
@@ -76,14 +82,12 @@ fn only_the_bundle_is_trusted_and_a_refusal_is_not_retried() {
     ours.issue("bucket");
     let chain = vec![CertificateDer::from_pem_file(ours.file("bucket.crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(ours.file("bucket.key")).unwrap();
-    let config = Arc::new(
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(chain, key)
-            .unwrap(),
-    );
+    #[expect(deprecated, reason = "as the server, see crates/base/src/tls/mod.rs")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config =
+        Arc::new(builder.unwrap().with_no_client_auth().with_single_cert(chain, key).unwrap());
     let mut operator = with_server("https://localhost:", move |client| {
         let mut client =
             StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), client);
@@ -91,7 +95,7 @@ fn only_the_bundle_is_trusted_and_a_refusal_is_not_retried() {
         respond(client, "200 OK", EMPTY_LISTING)
     });
     operator.environment.push(("AWS_CA_BUNDLE", ours.file("ca.pem").display().to_string()));
-    operator.run("list URL");
+    assert_is_listed(&operator);
     operator.environment[3].1 = other.file("ca.pem").display().to_string();
     let error = operator.error("list URL");
     assert!(error.contains("certificate") && !error.contains("retries"), "{error}");
@@ -109,7 +113,7 @@ fn request_to_a_silent_server_is_repeated() {
         silent = Some(client);
         Ok(())
     });
-    operator.run("list URL");
+    assert_is_listed(&operator);
 }
 
 /// Saves a snapshot in two parts. The first attempt at a part fails temporarily. `complete` responds to a completion,
