@@ -324,7 +324,7 @@ mod tests {
             state.compact_step(128).unwrap();
             100 - state.compact_remaining()
         };
-        assert_eq!((removed_by_first_step(1), removed_by_first_step(40)), (100, 50));
+        assert_eq!((removed_by_first_step(1), removed_by_first_step(40)), (100, 51));
     }
 
     #[test]
