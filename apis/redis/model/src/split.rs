@@ -129,8 +129,6 @@ impl View<'_> {
         let (spec, effect) = long_effect(args)?;
         let part_len = part_elements(args);
         let parts = match (effect, spec.name) {
-            // Do not split at level 1, where each SPOP visits the whole set.
-            (_, "spop") if self.space.rules < Rules::Level2 => return None,
             (_, "xreadgroup") => {
                 let (args, count_at, counts) = commands::counted_read(self, args)?;
                 counted_parts(&args, count_at, counts[0], counts[1])

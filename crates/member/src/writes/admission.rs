@@ -24,7 +24,7 @@ use quorate_base::memory::MemoryReservation;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::{DiskReservation, SMALL_COMMAND_BYTES};
-use quorate_state::{Access, Api, Applied, RequestError, Space, State, properties, requests_in};
+use quorate_state::{Access, Api, Applied, RequestError, Space, properties, requests_in};
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
 
@@ -81,10 +81,10 @@ impl Writes {
             Body::LeaseRevoke(request) if self.node.auth_revision() != 0 => Some(request.id),
             _ => None,
         };
+        let space = Space::of(&command);
         // The usual case: nothing has to be waited for.
         if !may_exceed_quota
             && lease_to_check.is_none()
-            && let Some(space) = self.try_space(&command)
             && let Some(memory) = self.try_reserve_memory(client, &command, space)
         {
             let room = Room { space, memory, waited: Duration::ZERO };
@@ -98,11 +98,6 @@ impl Writes {
             if let Some(id) = lease_to_check {
                 self.check_revocation(client, id).await?;
             }
-            let space = match self.try_space(&command) {
-                Some(space) => space,
-                None => Space::of(&command, Some(&*self.reads.state().await))
-                    .expect("the state is known"),
-            };
             let began = clock::now();
             let memory = self.reserve_memory(client, &command, space).await;
             self.admit_with_room(
@@ -112,12 +107,6 @@ impl Writes {
             )
         };
         Either::Right(Box::pin(admitted.map(|admitted| record(audited, admitted))))
-    }
-
-    /// Returns the space that `command` needs. If that depends on the state and the state is locked, returns `None`.
-    fn try_space(&self, command: &Body) -> Option<Space> {
-        let of_state = || Space::of(command, Some(&*self.node.state.try_read()?));
-        Space::of(command, None::<&State>).or_else(of_state)
     }
 
     /// The part of admission that never waits: the feature level, the rate limit, the disk, and the queue.

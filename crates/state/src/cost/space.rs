@@ -4,7 +4,7 @@
 use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
 
-use crate::{KEPT_RESPONSE_BYTES_MAX, State, bulk, properties};
+use crate::{KEPT_RESPONSE_BYTES_MAX, bulk, properties};
 
 /// The maximum number of copies of a command in memory: as a request, in its entry, in the log's buffer, and in a
 /// message to another member.
@@ -41,9 +41,9 @@ impl Space {
     /// The maximum number of in-memory copies of a command's data: one in its data model, one in the storage's batch.
     pub const DATA_COPIES: u64 = 2;
 
-    /// The space for `command`, given the current data. Returns `None` if the space depends on the data and `state` is
-    /// `None`.
-    pub fn of(command: &Body, state: Option<&State>) -> Option<Space> {
+    /// The space for `command`. This must not need the state: waiting for it could reorder the commands of a
+    /// connection.
+    pub fn of(command: &Body) -> Space {
         let contained = || command.encoded_len() as u64;
         let (mut has_open_end, mut has_fixed) = (false, false);
         let stored_bytes = match command {
@@ -52,11 +52,9 @@ impl Space {
             Body::Rollback(rollback) => rollback.bytes_max,
             Body::Import(import) if properties(command).adds_data => bulk::size(import),
             Body::Redis(redis) => {
-                let view = state.map(|state| state.redis(0, 0, 0));
                 let mut sum = 0_u64;
                 for call in &redis.commands {
-                    let bytes =
-                        reserved_bytes(view.as_ref(), call.database as usize, &call.arguments)?;
+                    let bytes = reserved_bytes(&call.arguments);
                     sum = sum.saturating_add(bytes);
                     if bytes > 0 {
                         let is_open = is_open_ended(&call.arguments);
@@ -66,7 +64,6 @@ impl Space {
                 }
                 sum
             }
-            // This must not need the state: waiting for it could reorder the commands of a connection.
             Body::Zookeeper(encoded) if quorate_zookeeper::Command::may_grow(encoded) => {
                 contained()
             }
@@ -91,11 +88,11 @@ impl Space {
             | Body::Alarm(_)
             | Body::Auth(_) => 0,
         };
-        Some(Space {
+        Space {
             is_open_ended: has_open_end,
             is_only_open_ended: has_open_end && !has_fixed,
             ..Space::for_storing(command, stored_bytes)
-        })
+        }
     }
 
     /// Adds the space for keeping the response to `command`, which has a request id.
@@ -143,24 +140,19 @@ mod tests {
         Body::Redis(RedisCommands { commands, ..RedisCommands::default() })
     }
 
-    fn fixed(command: &Body) -> Option<Space> {
-        Space::of(command, None)
-    }
-
     #[test]
     fn only_commands_that_add_data_need_space() {
         let deletion = Body::DeleteRange(DeleteRangeRequest::default());
-        assert_eq!(fixed(&deletion), Some(Space::default()));
-        let huge = fixed(&redis(format!("del {}", "x".repeat(8 << 20)).leak())).unwrap();
+        assert_eq!(Space::of(&deletion), Space::default());
+        let huge = Space::of(&redis(format!("del {}", "x".repeat(8 << 20)).leak()));
         assert!(huge.stored_bytes == 0 && huge.memory_bytes > 8 << 20, "{huge:?}");
         for line in ["DEL lock", "PEXPIRE lock 1000", "FLUSHALL"] {
-            assert_eq!(fixed(&redis(line)), Some(Space::default()), "{line}");
+            assert_eq!(Space::of(&redis(line)), Space::default(), "{line}");
         }
-        for line in ["SET lock me NX PX 1000", "EVAL return 0"] {
-            let space = fixed(&redis(line)).unwrap();
+        for line in ["SET lock me NX PX 1000", "COPY large copy", "EVAL return 0"] {
+            let space = Space::of(&redis(line));
             assert!((1..1000).contains(&space.stored_bytes), "{line}: {space:?}");
             assert_eq!(space.is_open_ended, line.starts_with("EVAL"));
         }
-        assert_eq!(fixed(&redis("COPY large copy")), None);
     }
 }

@@ -38,7 +38,7 @@ pub struct Key {
     pub expires_at_ms: Option<i64>,
     /// Whether the value is a stream.
     pub is_stream: bool,
-    /// Whether Redis 7.4 lacks the encoding of the value, so that RESTORE needs feature level 4.
+    /// Whether Redis 7.4 lacks the encoding of the value.
     pub has_new_encoding: bool,
     /// The argument for RESTORE, or `None` if the value is large. An error says why Quorate cannot store the key.
     pub payload: Result<Option<Vec<u8>>, &'static str>,

@@ -20,7 +20,7 @@ mod write;
 pub use decode::Sink;
 pub use file::{FileReader, Key};
 pub use part::{Consumer, Element, Group, Part, Pending};
-pub(crate) use read::{Loaded, Unreadable, stored_bytes_max, unpacked_bytes, value};
+pub(crate) use read::{Loaded, Unreadable, unpacked_bytes, value};
 pub(crate) use write::dump;
 
 pub use crate::keyspace::stream_id::Id;
@@ -77,11 +77,6 @@ mod kind {
         matches!(kind, STRING..=SORTED | MODULE | HASH_ZIPMAP..=VALKEY_HASH)
             || matches!(kind, EXPIRING_HASH..=ARRAY) && version < super::VERSION_OF_VALKEY
     }
-}
-
-/// Whether `payload` contains a hash whose fields expire.
-pub(crate) fn has_field_expiry(payload: &[u8]) -> bool {
-    matches!(payload.first(), Some(&(kind::EXPIRING_HASH | kind::EXPIRING_HASH_LISTPACK)))
 }
 
 /// A payload without its checksum.

@@ -84,29 +84,6 @@ pub(crate) fn unpacked_bytes(from: &[u8], space: &Keyspace) -> usize {
     from.len().saturating_add(decoder.unpacked)
 }
 
-/// An upper bound of the size of the records for the value that `from` encodes.
-pub(crate) fn stored_bytes_max(from: &[u8], space: &Keyspace) -> usize {
-    /// The highest compression ratio of LZF.
-    const COMPRESSION_MAX: usize = 88;
-    /// The highest factor by which decoded data grows when it is stored. In the worst case, a two-byte number is stored
-    /// as text, together with its length and its share of a record's header.
-    const EXPANSION_MAX: usize = 8;
-    let strings = from.len().saturating_mul(COMPRESSION_MAX).min(STRING_BYTES_MAX);
-    let unpacked = unpacked_bytes(from, space).min(from.len() + STRING_BYTES_MAX);
-    match from.first() {
-        Some(&kind::STRING) => from.len().max(strings),
-        Some(&kind) if kind::is_stream(kind) && is_allowed(kind, space.rules) => {
-            // At worst, half of the bytes are field names that all entries share, and the rest are entries of eight
-            // bytes each.
-            let shared = (unpacked / 2).saturating_mul(unpacked / 16).min(STREAM_BYTES_MAX);
-            strings + unpacked * EXPANSION_MAX + shared
-        }
-        // The name of a field that expires is stored twice.
-        _ if super::has_field_expiry(from) => 2 * (strings + unpacked * EXPANSION_MAX),
-        _ => strings + unpacked * EXPANSION_MAX,
-    }
-}
-
 /// Skips the strings that pack several elements each, such as listpacks. For each such string that is compressed,
 /// adds its decompressed length to `unpacked`.
 fn skip_packed(decoder: &mut Decoder<&[u8]>, kind: u8, rules: Rules) -> Option<()> {
