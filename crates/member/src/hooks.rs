@@ -36,11 +36,9 @@ pub trait LogHooks: Send + Sync {
         false
     }
 
-    /// Makes `apply` undo an [open-ended](quorate_state::Space::is_open_ended) command that adds more than
-    /// `room_bytes`. Returns false if the API has no such limit.
-    fn limit_growth(&self, _: &Node, _: &mut Body, _room_bytes: u64) -> bool {
-        false
-    }
+    /// Keeps an [open-ended](quorate_state::Space::is_only_open_ended) command, for which this member has no room,
+    /// from using the disk's reserve for locks.
+    fn deny_disk_reserve(&self, _: &mut Body) {}
 
     /// Keeps what the audit records of a command need; `None` if it has no records.
     fn audit(&self, _: &Body) -> Option<Describe> {

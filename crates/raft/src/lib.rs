@@ -103,7 +103,7 @@ pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,
     TcpConnector, Timeouts, Transport, TransportError,
 };
-pub use quorate_space::{DiskReservation, SMALL_COMMAND_BYTES};
+pub use quorate_space::DiskReservation;
 pub use recovery::Recovery;
 pub use recovery::rejoin::{newest_membership, rejoin_check};
 pub use recovery::tail::visit_unapplied;

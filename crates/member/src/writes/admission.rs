@@ -23,7 +23,7 @@ use futures_util::future::{Either, FutureExt};
 use quorate_base::memory::MemoryReservation;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::quorate::command::command::Body;
-use quorate_raft::{DiskReservation, SMALL_COMMAND_BYTES};
+use quorate_raft::DiskReservation;
 use quorate_state::{Access, Api, Applied, RequestError, Space, properties, requests_in};
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
@@ -145,8 +145,7 @@ impl Writes {
         Ok(Admitted { outcome, _reservation: reservation, _call: call })
     }
 
-    /// Reserves `space`. An open-ended command (one whose growth is not known in advance, such as a script) is also
-    /// limited to the memory and disk space that is left.
+    /// Reserves `space`. Returns `None` for short scripts that are admitted without it.
     fn reserve(
         &self,
         client: &Client,
@@ -156,26 +155,17 @@ impl Writes {
     ) -> Result<Option<Reservation>, Error> {
         let disk = self.reserve_disk(client, command, space);
         let reservation = disk.and_then(|disk| Ok(Reservation { _disk: disk, _memory: memory? }));
-        if space.is_open_ended {
-            // The limit is on the total of the data, so it has to cover the writes in flight, too.
-            let memory_bytes =
-                self.memory.room_bytes().saturating_add(self.memory.reserved_bytes());
-            let memory_bytes = memory_bytes / Space::DATA_COPIES;
-            let room_bytes = memory_bytes.min(self.node.disk.room_bytes());
-            // If the member is out of space, still admit short scripts, so that clients can release their locks. Such
-            // scripts may not add data.
-            let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
-            let hooks = self.hooks.of(Api::of_body(command));
-            let limit_growth = |command: &mut Body, bytes| {
-                hooks.is_some_and(|hooks| hooks.limit_growth(&self.node, command, bytes))
-            };
-            match reservation {
-                // The known part fits. The rest may take the room that is left.
-                Ok(_) => _ = limit_growth(command, room_bytes.max(SMALL_COMMAND_BYTES)),
-                Err(Error::TooManyRequests) => {}
-                Err(_) if is_short && limit_growth(command, 0) => return Ok(None),
-                Err(_) => {}
-            }
+        // If the member is out of space, still admit short scripts, so that clients can release their locks. `apply`
+        // holds them to the limits of their entry.
+        let is_full =
+            matches!(&reservation, Err(error) if !matches!(error, Error::TooManyRequests));
+        let is_short = space.is_only_open_ended && space.stored_bytes <= SHORT_SCRIPTS_BYTES;
+        if is_full
+            && is_short
+            && let Some(hooks) = self.hooks.of(Api::of_body(command))
+        {
+            hooks.deny_disk_reserve(command);
+            return Ok(None);
         }
         reservation.map(Some)
     }

@@ -29,17 +29,14 @@ pub struct Space {
     pub stored_bytes: u64,
     /// The growth of the memory while the command is replicated and applied.
     pub memory_bytes: u64,
-    /// Whether the command contains Redis scripts or a SORT with patterns, which can store more than `stored_bytes`.
-    /// The proposer has to set a growth limit in such a command, and `apply` enforces that limit.
-    pub is_open_ended: bool,
-    /// Whether scripts and SORTs with patterns are the only parts of the command that store data. If so, the growth
-    /// limit covers the whole command.
+    /// Whether Redis scripts and SORTs with patterns are the only parts of the command that store data. They can store
+    /// more than `stored_bytes`, or nothing at all.
     pub is_only_open_ended: bool,
 }
 
 impl Space {
     /// The maximum number of in-memory copies of a command's data: one in its data model, one in the storage's batch.
-    pub const DATA_COPIES: u64 = 2;
+    const DATA_COPIES: u64 = 2;
 
     /// The space for `command`. This must not need the state: waiting for it could reorder the commands of a
     /// connection.
@@ -89,7 +86,6 @@ impl Space {
             | Body::Auth(_) => 0,
         };
         Space {
-            is_open_ended: has_open_end,
             is_only_open_ended: has_open_end && !has_fixed,
             ..Space::for_storing(command, stored_bytes)
         }
@@ -152,7 +148,7 @@ mod tests {
         for line in ["SET lock me NX PX 1000", "COPY large copy", "EVAL return 0"] {
             let space = Space::of(&redis(line));
             assert!((1..1000).contains(&space.stored_bytes), "{line}: {space:?}");
-            assert_eq!(space.is_open_ended, line.starts_with("EVAL"));
+            assert_eq!(space.is_only_open_ended, line.starts_with("EVAL"));
         }
     }
 }

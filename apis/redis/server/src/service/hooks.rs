@@ -24,18 +24,10 @@ impl LogHooks for LocalRedisState {
         limits::REDIS_REQUEST_BYTES_MAX
     }
 
-    /// The limit that is stored in the command applies to the total size of the data, not to what this command adds.
-    /// That way, concurrent commands cannot each use up `room_bytes`.
-    fn limit_growth(&self, node: &Node, command: &mut Body, room_bytes: u64) -> bool {
-        let Body::Redis(redis) = command else { return false };
-        let state = &node.state;
-        let bytes =
-            state.summarize(|summary| summary.models.redis.bytes, |state| state.redis_bytes().0);
-        // If there is no room, set the limit to 0 instead of the current size. A limit that is taken from the current
-        // size would creep up with each command.
-        let bytes_max = if room_bytes == 0 { 0 } else { bytes.saturating_add(room_bytes) };
-        redis.keys_bytes_max = Some(bytes_max);
-        true
+    fn deny_disk_reserve(&self, command: &mut Body) {
+        if let Body::Redis(redis) = command {
+            redis.keys_bytes_max = Some(0);
+        }
     }
 
     fn lane(&self, command: &Body) -> Lane {
