@@ -513,24 +513,14 @@ impl Write {
         Ok((Command::new(body), Responder(reply)))
     }
 
-    /// Whether the request writes items. At the memory limit, [`Tables::apply`] refuses such writes only if they make
-    /// items larger.
-    pub fn writes_items(&self) -> bool {
-        matches!(
-            self.0,
-            Writing::Item(..) | Writing::Batch(..) | Writing::Transact(_) | Writing::Statement(_)
-        )
-    }
-
-    /// Whether the request may add data.
+    /// Whether the request has to be refused at the memory limit. Writes of items are not: [`Tables::apply`] refuses
+    /// them only if they make items larger.
     pub fn needs_memory(&self) -> bool {
         match &self.0 {
-            Writing::Item(operation, _) => !operation.item.is_delete(),
-            Writing::Statement(write) => write.needs_memory(),
-            Writing::Batch(BatchWrite { writes, .. }, _)
-            | Writing::Transact(TransactWrite { writes, .. }) => {
-                !writes.iter().all(item::ItemRequest::is_delete)
-            }
+            Writing::Item(..)
+            | Writing::Batch(..)
+            | Writing::Transact(_)
+            | Writing::Statement(_) => false,
             Writing::Table(body, _) | Writing::TableUpdate { body, .. } => match body {
                 Body::CreateTable { .. } => true,
                 Body::Tag { added, .. } => !added.is_empty(),

@@ -356,7 +356,7 @@ impl Command {
         Command { body, envelope: None }
     }
 
-    /// Attaches `envelope` to the command. `envelope` must be `None` below feature level 3.
+    /// Attaches `envelope` to the command. Only entries below feature level 3 have none.
     pub fn with_envelope(self, envelope: Option<Envelope>) -> Command {
         Command { envelope, ..self }
     }

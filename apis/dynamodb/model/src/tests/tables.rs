@@ -134,7 +134,7 @@ fn one_index_is_added_or_removed_at_a_time() {
 
 /// Regression: an index could be added when there was no memory left.
 #[test]
-fn requests_that_add_data_need_memory() {
+fn requests_that_add_tables_or_indexes_need_memory() {
     let cluster = Cluster::with_table("pk S");
     let needs = |operation, body: Json| {
         let request = cluster.parse(operation, &body.to_string(), None).unwrap();
@@ -143,7 +143,7 @@ fn requests_that_add_data_need_memory() {
     };
     let item = |parameter: &str| json!({"TableName": "table", parameter: {"pk": {"S": "a"}}});
     let delete = json!([{"Delete": {"IndexName": "index"}}]);
-    assert!(needs("PutItem", item("Item")) && !needs("DeleteItem", item("Key")));
+    assert!(!needs("PutItem", item("Item")), "`apply` decides on items");
     assert!(needs("CreateTable", table("other", "pk S")));
     assert!(needs("UpdateTable", add_index("index")));
     assert!(!needs("UpdateTable", update_indexes(&delete)));

@@ -53,7 +53,7 @@ impl DynamoDbService {
     /// Refuses a request that may add data if the tables have reached their memory limit. Item writes are not checked
     /// here, because `apply` refuses such a write if it makes an item larger.
     pub(super) fn check_room(&self, write: &Write) -> Result<(), DynamoDbError> {
-        if write.needs_memory() && !write.writes_items() && self.is_full() {
+        if write.needs_memory() && self.is_full() {
             return Err(Refusal::out_of_memory().into());
         }
         Ok(())

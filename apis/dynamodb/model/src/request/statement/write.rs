@@ -146,13 +146,6 @@ impl StatementWrite {
         self.statements.iter().map(|it| &it.table).collect()
     }
 
-    /// Whether a statement may add data.
-    pub(crate) fn needs_memory(&self) -> bool {
-        self.statements
-            .iter()
-            .any(|it| matches!(it.statement.action, Action::Insert(_) | Action::Update(_)))
-    }
-
     pub(crate) fn written_items(&self, tables: &Tables) -> Vec<WrittenItem> {
         self.statements.iter().filter_map(|it| it.written_item(tables)).collect()
     }
