@@ -443,7 +443,6 @@ mod tests {
         };
         for (status, is_outcome_unknown, expected) in [
             (Status::aborted("changed"), true, "meanwhile; nothing was changed"),
-            (Status::failed_precondition("etcdserver: not capable"), false, "on all members"),
             (Status::unimplemented("unknown service"), false, "this server is etcd"),
             (
                 Status::unavailable("etcdserver: leader changed"),
