@@ -5,6 +5,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
+use quorate_state::level::FLOOR;
 
 use super::Elections;
 use super::voters::{Voter, Voters, readiest};
@@ -50,7 +51,10 @@ impl Elections {
     ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {
         self.campaigns.transfer_began();
         let is_target = *request.to_node_id() == self.engine.member_id;
-        if is_target && self.engine.replica.comparison.is_taken_out() {
+        // Below the floor, the leader may be about to stop, and the raise would stop the members of older releases, too.
+        let is_unfit =
+            self.engine.replica.comparison.is_taken_out() || self.engine.peers.level() < FLOOR;
+        if is_target && is_unfit {
             // The reply can name no other reason.
             let expected = request.last_log_id().copied();
             return Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual: None }));

@@ -2,7 +2,8 @@
 //!
 //! The other members may run a release that does not support [`FLOOR`], and still serve clients. If this member won
 //! their votes, it would raise the level, and they would stop. So it only asks them for their releases, and refuses
-//! their calls. To them it looks like a member that is down.
+//! their calls. To them it looks like a member that is down. The majority may be gone again after the wait, so the
+//! member also never asks such members for a vote, and accepts no transfer of leadership until the level has risen.
 //!
 //! A sole voter does not wait. So `--force-new-cluster` opens the last directory of a cluster at any level.
 
@@ -12,6 +13,7 @@ use futures_util::future::join_all;
 use quorate_base::limits;
 use quorate_state::level::{FLOOR, release_of};
 use quorate_tasks::clock;
+use tonic::Code;
 
 use super::waiting::Waiting;
 use crate::peers::{Peers, failure_reason};
@@ -64,28 +66,48 @@ fn has_majority(configs: &[BTreeSet<u64>], upgraded: &BTreeSet<u64>) -> bool {
     configs.iter().all(is_majority)
 }
 
-/// Why `member` does not count as upgraded; `None` if it does.
-async fn ask(peers: &Peers, member: u64) -> Option<String> {
-    let urls = peers.urls(member).unwrap_or_default().join(",");
-    if let Err(status) = peers.standing(member, None, peers.timeouts().join()).await {
-        return Some(format!("{urls}: {}", failure_reason(&status)));
-    }
-    let supported = peers.version().supported_by(member).unwrap_or_default();
-    (supported < FLOOR).then(|| format!("{urls} runs release {}", release_of(supported)))
+/// Why a member does not count as upgraded.
+struct Obstacle {
+    text: String,
+    /// Whether it runs, but does not take this member for one of its cluster.
+    is_refusal: bool,
 }
 
-fn reason(obstacles: &[String]) -> String {
+async fn ask(peers: &Peers, member: u64) -> Option<Obstacle> {
+    let urls = peers.urls(member).unwrap_or_default().join(",");
+    if let Err(status) = peers.standing(member, None, peers.timeouts().join()).await {
+        let text = format!("{urls}: {}", failure_reason(&status));
+        return Some(Obstacle { text, is_refusal: status.code() == Code::FailedPrecondition });
+    }
+    let supported = peers.version().supported_by(member).unwrap_or_default();
+    let text = format!("{urls} runs release {}", release_of(supported));
+    (supported < FLOOR).then_some(Obstacle { text, is_refusal: false })
+}
+
+fn reason(obstacles: &[Obstacle]) -> String {
+    let texts = Vec::from_iter(obstacles.iter().map(|it| it.text.as_str())).join("; ");
+    // If this member continued alone beside one that refuses it, there would be two clusters.
+    if obstacles.iter().any(|it| it.is_refusal) {
+        return format!("this member waits, because other members refuse it ({texts})");
+    }
     format!(
         "this member's data is below feature level {FLOOR}, so it waits until a majority runs release {} or later \
-         ({}). Upgrade and start the other members. If they are lost, see \"Survive a lost majority\" in the runbook",
-        release_of(FLOOR),
-        obstacles.join("; ")
+         ({texts}). Upgrade and start the other members. If they are lost, see \"Survive a lost majority\" in the runbook",
+        release_of(FLOOR)
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refused_member_is_not_advised_to_continue_alone() {
+        let obstacle = |is_refusal| Obstacle { text: "why".to_owned(), is_refusal };
+        assert!(reason(&[obstacle(false)]).contains("lost majority"));
+        let refused = reason(&[obstacle(false), obstacle(true)]);
+        assert!(refused.contains("why; why") && !refused.contains("lost majority"), "{refused}");
+    }
 
     #[test]
     fn each_set_of_voters_needs_a_majority() {

@@ -3,6 +3,7 @@
 use openraft::errors::{NetworkError, RPCError};
 use openraft::network::{NetVote, RPCOption};
 use openraft::raft::{VoteRequest, VoteResponse};
+use quorate_state::level::FLOOR;
 
 use super::{FLUSH_TIMEOUT_FACTOR, NetworkClient, client_on};
 use crate::election::campaigns::pre_vote_response;
@@ -16,6 +17,10 @@ impl NetworkClient {
         option: RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // With such votes, this member would raise the level, and so stop the members that have elected it.
+        if self.peers.version().supported_by(self.target).is_some_and(|level| level < FLOOR) {
+            return Err(NetworkError::from_string("the member's release is too old").into());
+        }
         let mut client = client_on(self.channel(Traffic::Control)?);
         // A vote waits for the voter's disk, whereas a pre-vote is not saved.
         let timeout = option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR };

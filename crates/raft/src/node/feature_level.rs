@@ -3,7 +3,7 @@
 //! | the cluster | the leader raises it |
 //! |---|---|
 //! | is new, restored or imported | at once, to the level of the majority that forms it |
-//! | has data below the floor | at once, to the floor, and cancels a downgrade for that. A majority supports the floor; see `membership/floor.rs` |
+//! | has data below the floor | to the floor, once a majority supports that. It cancels a downgrade first |
 //! | is at the floor or above | once all members have supported the next level for a while, unless a downgrade is enabled |
 //!
 //! Members report the levels that they support with every call and in the response to each append stream. So the leader
@@ -25,6 +25,7 @@ use quorate_tasks::clock;
 
 use super::Node;
 use crate::proposal;
+use crate::types::MemberRole;
 
 /// The interval at which the leader checks whether the feature level can be raised.
 const LEVEL_POLL: Duration = Duration::from_millis(250);
@@ -117,9 +118,11 @@ impl LevelRaiser {
     async fn raise_before_serving(&self) -> bool {
         let is_founded = self.node.is_founded.load(Relaxed);
         let is_new = self.is_new_cluster().await || (!is_founded && self.is_new_import().await);
-        let Some(target) = (if is_new { self.level_of_founders() } else { Some(FLOOR) }) else {
-            return true;
-        };
+        if !is_new && self.node.level() >= FLOOR {
+            return false;
+        }
+        let Some(supported) = self.level_of_majority() else { return true };
+        let target = if is_new { supported } else { FLOOR };
         if self.node.level() >= target {
             return false;
         }
@@ -205,15 +208,18 @@ impl LevelRaiser {
         levels.fold(self.supported_level(), Level::min)
     }
 
-    /// The highest level that the members of a new cluster support; `None` until a majority has reported one. The
-    /// cluster waits for no absent member, because it gets its incarnation id with its first level.
-    fn level_of_founders(&self) -> Option<Level> {
+    /// The highest level that all members support which have reported [`FLOOR`] or above; `None` unless they include
+    /// a majority of the voters.
+    fn level_of_majority(&self) -> Option<Level> {
         let version = self.node.peers().version();
-        let others = self.others();
-        let reported = others.iter().filter_map(|id| version.supported_by(*id));
-        let levels = Vec::from_iter(reported.filter(|level| *level >= FLOOR));
-        let is_majority = 2 * (levels.len() + 1) > others.len() + 1;
-        is_majority.then(|| levels.into_iter().fold(self.supported_level(), Level::min))
+        let me = self.node.engine.member_id;
+        let supported =
+            |id| if id == me { Some(version.supported()) } else { version.supported_by(id) };
+        let level_of = |member: &MemberRole| supported(member.id).filter(|level| *level >= FLOOR);
+        let members = self.node.members();
+        let voters = || members.iter().filter(|member| member.is_voter);
+        let is_majority = 2 * voters().filter_map(level_of).count() > voters().count();
+        members.iter().filter_map(level_of).min().filter(|_| is_majority)
     }
 
     async fn raise_to(&self, level: Level) {
