@@ -141,9 +141,9 @@ pub fn properties(command: &Body) -> CommandProperties {
         | Body::PublishMember(_)
         | Body::RateLimit(_)
         | Body::Alarm(_)
-        | Body::Auth(_) => plain,
-        // These commands bring a cluster up to the floor.
-        Body::RaiseLevel(_) | Body::HoldLevel(_) => CommandProperties { level: Level(0), ..plain },
+        | Body::Auth(_)
+        | Body::RaiseLevel(_)
+        | Body::HoldLevel(_) => plain,
     }
 }
 

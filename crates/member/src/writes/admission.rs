@@ -24,6 +24,7 @@ use quorate_base::memory::MemoryReservation;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::DiskReservation;
+use quorate_state::level::FLOOR;
 use quorate_state::{Access, Api, Applied, RequestError, Space, properties, requests_in};
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
@@ -116,8 +117,8 @@ impl Writes {
         mut command: Body,
         Room { space, memory, waited }: Room,
     ) -> Result<Admitted, Error> {
-        // Refuse what a member of the previous release could not apply.
-        if properties(&command).level > self.node.level() {
+        // Refuse what a member of the previous release could not apply. Below the floor, the proposer waits.
+        if properties(&command).level > self.node.level().max(FLOOR) {
             return Err(Error::NotCapable);
         }
         // These commands are exempt, so that a user over the rate limit can still release locks and log out, and root
