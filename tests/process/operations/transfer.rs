@@ -194,6 +194,11 @@ fn file_in_another_encoding_needs_its_label() {
         try_ctl(at, &format!("{import} --encoding={label}")).unwrap();
         assert_eq!(values(at, "/app/"), value);
     }
+    let file = folder.path().join("b.properties");
+    fs::write(&file, "b=café").unwrap();
+    let error =
+        try_ctl(at, &format!("import {} --encoding=latin1 --yes", file.display())).unwrap_err();
+    assert!(error.contains("b.properties: the file is UTF-8"), "{error}");
 }
 
 /// Regression: after a list in brackets, all levels were parsed before the depth was checked.

@@ -194,6 +194,14 @@ fn read<T>(
         )),
         _ => failed(&error),
     })?;
+    // One flag covers all files of a directory, and a single-byte encoding would silently garble those in UTF-8.
+    let is_other_in_utf8 =
+        || text::read_file(path).is_ok_and(|utf8| !utf8.is_ascii() && utf8 != text);
+    if args.encoding.is_some() && path.is_file() && is_other_in_utf8() {
+        return Err(failed(
+            &"the file is UTF-8, so --encoding would garble it; save the other files as UTF-8, too",
+        ));
+    }
     parse(&text, path, args.format, args.prefix()).map_err(|problem| failed(&problem))
 }
 
