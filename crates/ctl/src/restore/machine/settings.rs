@@ -143,7 +143,15 @@ fn read_file(path: &Path) -> Result<OfflineConfig, Error> {
     let config = if path.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json") {
         OfflineConfig::from_file(&text)
     } else {
-        OfflineConfig::from_env(parse_environment_file(&text.replace("\r\n", "\n")), read_text)
+        let variables = parse_environment_file(&text.replace("\r\n", "\n"));
+        let has_name = |start: &str| variables.iter().any(|(name, _)| name.starts_with(start));
+        if has_name("export") && !has_name("ETCD_") {
+            return Err(unreadable(
+                path.display(),
+                "all its lines have `export`, which systemd ignores",
+            ));
+        }
+        OfflineConfig::from_env(variables, read_text)
     };
     config.map_err(|error| unreadable(path.display(), error))
 }
@@ -211,6 +219,15 @@ mod tests {
         let variables: Vec<_> = variables.map(|(a, b)| (a.to_string(), b.to_string())).collect();
         let args = MachineArgs { data_dir: data_dir.map(PathBuf::from), ..MachineArgs::default() };
         args.load_with(&variables).unwrap()
+    }
+
+    /// Regression: `backup restore` used the defaults instead, and so restored one member to another directory.
+    #[test]
+    fn shell_script_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "export ETCD_NAME=a\nexport ETCD_DATA_DIR=/a\n").unwrap();
+        let error = read_file(file.path()).map(drop).unwrap_err().to_string();
+        assert!(error.contains("`export`"), "{error}");
     }
 
     #[test]
