@@ -509,12 +509,12 @@ async fn publish(
     is_unlisted: bool,
     ready: oneshot::Sender<()>,
 ) {
-    member.node().wait_for_floor().await;
     if is_unlisted {
         member.cluster.keep_published(&worker).await;
     }
     member.cluster.publish(&worker).await;
     member.cluster.wait_joined().await;
+    member.node().wait_for_floor().await;
     member.maintenance.compare_at_start().await;
     member.node().health.wait_for(|it| it.problem() < Some(Problem::NoLeader)).await;
     ZooKeeperService::of(&member).publish_config(&worker).await;

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_proto::etcdserverpb::RangeRequest;
-use support::client::{channel, get, kv};
+use support::client::{channel, get, kv, put};
 use support::cluster::{Cluster, status};
 use support::program::output;
 use support::server::{MemberAddresses, Server, program_under_test};
@@ -278,7 +278,11 @@ async fn takeover_is_refused_if_another_etcd_lists_the_member() {
 #[ignore = "slow"]
 async fn former_member_stops_no_member() {
     let machines = Machines::new(&program_under_test()).await;
-    assert_serve(&mut [0, 1, 2].map(|at| machines.start(at)), &[]).await;
+    let mut members = [0, 1, 2].map(|at| machines.start(at));
+    assert_serve(&mut members, &[]).await;
+    // A member's log records a commit only with a later entry, and it must know that it has served.
+    kv(channel(members[1].endpoint(), TIMEOUT)).put(put("0", "")).await.unwrap();
+    drop(members);
     machines.start_with(0, 0..3, &["--force-new-cluster"]).until_ready().await;
     let former = machines.start(1);
     former.until_line("has had no leader since it started", TIMEOUT).await;

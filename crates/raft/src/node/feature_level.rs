@@ -10,11 +10,11 @@
 //! decides based on the releases that are running now. A member may still be rolled back to an older release just
 //! before the leader writes the entry that raises the level. That member stops when it reaches the entry.
 //!
-//! **Invariant:** below the floor, a member writes and forwards no commands but those of this file.
+//! **Invariant:** below the floor, a leader writes no commands but those of this file.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::storage::RaftLogReader;
 use quorate_base::limits;
@@ -64,6 +64,13 @@ impl Node {
         Some(format!(
             "this member serves at feature level {FLOOR} or above, but its cluster is at level {level}. {remedy}"
         ))
+    }
+
+    /// Waits while this member leads, but has to raise the feature level before it proposes. Gives up at `deadline`.
+    pub async fn wait_may_propose(&self, deadline: Instant) {
+        while !self.may_propose() && self.is_leader() && clock::now() < deadline {
+            tokio::time::sleep(LEVEL_POLL_URGENT).await;
+        }
     }
 
     /// Whether the feature level lets this member propose commands as the leader.

@@ -22,7 +22,7 @@ use quorate_proto::quorate::command::TokenId;
 use quorate_proto::quorate::peer::{
     LeaseRenewRequest, LeaseTimeToLiveReply, LeaseTimeToLiveRequest,
 };
-use quorate_state::level::{FLOOR, Level};
+use quorate_state::level::Level;
 use quorate_tasks::{clock, watch};
 use tokio::sync::Notify;
 
@@ -177,7 +177,7 @@ impl Node {
         let Some(leader) = leader else { return Err(WriteError::NotAppended) };
         let supported = self.engine.peers.version().supported_by(leader).unwrap_or_default();
         // A leader whose release does not support the feature level would drop unknown fields, and is about to stop.
-        if !(FLOOR..=supported).contains(&self.level()) {
+        if supported < self.level() {
             return Err(WriteError::NotAppended);
         }
         let left = deadline.saturating_duration_since(clock::now());

@@ -96,6 +96,7 @@ impl Proposer {
         leader: LeaderTerm,
         attempt: &mut Attempt,
     ) -> Result<(), WriteError> {
+        node.wait_may_propose(attempt.deadline).await;
         // Encode a large entry first, on another thread, so that its timestamp is fresh when it is appended.
         let mut encoded = None;
         if node.is_leader() {
