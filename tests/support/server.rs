@@ -37,6 +37,9 @@ pub const DISAGREEMENT: &str = "members have different data";
 /// What a member logs, and tells its clients, if its digest differs from that of a majority.
 pub const DIVERGED: &str = "the member's data differs from that of the majority";
 
+/// What a member logs if its committed entries contradict those of another member.
+pub const FORKED: &str = "has forked";
+
 /// Timeout for a member to become ready.
 const READY_SECONDS_MAX: u64 = 60;
 

@@ -8,10 +8,13 @@
 //!
 //! `tests/run.sh sim_seeds` runs fresh seeds for a few seconds. With `QUORATE_SIM_SEEDS=5000..7000` it runs that range
 //! of seeds on all cores. With `QUORATE_SIM_SEEDS=5003` it runs only that seed. A seed that fails writes its log to
-//! `target/sim-<seed>.log`.
+//! `target/sim_seeds-<seed>.log`.
+//!
+//! `tests/run.sh sim_forks` does the same for runs in which members get disks from a copy of their cluster (`forks`).
 
 mod clients;
 mod dialing;
+mod forks;
 mod invariants;
 mod machines;
 mod minority;
@@ -34,7 +37,30 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::clock;
 
-use run::Report;
+use run::{Report, STACK_BYTES};
+
+/// A kind of run that a seed determines.
+#[derive(Clone, Copy)]
+pub(crate) struct Simulation {
+    /// Selects the test that replays a seed.
+    name: &'static str,
+    run: fn(u64) -> Report,
+}
+
+/// Faults of all kinds, with clients of all APIs.
+pub(crate) const FAULTS: Simulation = Simulation { name: "sim_seeds", run: run::run };
+
+/// Disks from a copy of the cluster.
+pub(crate) const FORKS: Simulation = Simulation { name: "sim_forks", run: forks::run };
+
+impl Simulation {
+    fn print_replay(self, seed: u64) {
+        eprintln!(
+            "  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized {}",
+            self.name
+        );
+    }
+}
 
 /// Totals over all runs of a test.
 #[derive(Default)]
@@ -93,18 +119,16 @@ impl Summary {
 const REAL_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Runs one seed on its own thread, so that runs share no state.
-pub(crate) fn run_seed(seed: u64) -> Report {
+pub(crate) fn run_seed(simulation: Simulation, seed: u64) -> Report {
     let (sender, receiver) = mpsc::channel();
-    let thread = std::thread::Builder::new().name(format!("seed-{seed}")).stack_size(16 << 20);
-    let run = thread.spawn(move || drop(sender.send(run::run(seed)))).unwrap();
+    let thread = std::thread::Builder::new().name(format!("seed-{seed}")).stack_size(STACK_BYTES);
+    let run = thread.spawn(move || drop(sender.send((simulation.run)(seed)))).unwrap();
     match receiver.recv_timeout(REAL_TIME_MAX) {
         Err(RecvTimeoutError::Timeout) => {
             // Exit the whole process. The stuck thread cannot be killed, and it may never time out because its
             // simulated time may have stopped.
             eprintln!("seed {seed} has not ended after {REAL_TIME_MAX:?} of real time");
-            eprintln!(
-                "  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds"
-            );
+            simulation.print_replay(seed);
             std::process::abort();
         }
         report => {
@@ -116,7 +140,7 @@ pub(crate) fn run_seed(seed: u64) -> Report {
 }
 
 /// Runs `seeds`. No further seed is started after `time` has passed.
-fn run_all(seeds: &[u64], threads: usize, time: Duration) -> Summary {
+fn run_all(simulation: Simulation, seeds: &[u64], threads: usize, time: Duration) -> Summary {
     let summary = Mutex::new(Summary::default());
     let next = AtomicU64::new(0);
     let started = clock::now();
@@ -124,14 +148,14 @@ fn run_all(seeds: &[u64], threads: usize, time: Duration) -> Summary {
         while clock::now() - started < time
             && let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize)
         {
-            let report = run_seed(seed);
+            let report = run_seed(simulation, seed);
             let mut summary = summary.lock();
             summary.add(&report);
             if !report.violations.is_empty() {
                 summary.failed.push(seed);
-                report_failure(&report);
+                report_failure(simulation, &report);
             } else if seeds.len() == 1 {
-                keep(&report);
+                keep(simulation, &report);
             }
         }
     };
@@ -146,19 +170,19 @@ fn run_all(seeds: &[u64], threads: usize, time: Duration) -> Summary {
 }
 
 /// Prints how to reproduce a failure, and keeps its log.
-fn report_failure(report: &Report) {
+fn report_failure(simulation: Simulation, report: &Report) {
     let seed = report.seed;
     eprintln!("seed {seed} fails:");
     for violation in &report.violations {
         eprintln!("  {violation}");
     }
-    eprintln!("  replay: QUORATE_SIM_SEEDS={seed} tests/run.sh --profile=optimized sim_seeds");
-    keep(report);
+    simulation.print_replay(seed);
+    keep(simulation, report);
 }
 
 /// Writes the log of a run to a file.
-fn keep(report: &Report) {
-    let path = format!("{}/sim-{}.log", log_dir(), report.seed);
+fn keep(simulation: Simulation, report: &Report) {
+    let path = format!("{}/{}-{}.log", log_dir(), simulation.name, report.seed);
     match std::fs::write(&path, &report.log) {
         Ok(()) => eprintln!("  log: {path}"),
         Err(error) => eprintln!("  its log cannot be kept in {path}: {error}"),
@@ -185,35 +209,48 @@ fn fresh_seed() -> u64 {
 }
 
 /// Starts fresh seeds, one at a time, until `time` has passed.
-fn run_fresh(time: Duration) -> Summary {
+fn run_fresh(simulation: Simulation, time: Duration) -> Summary {
     let seeds: Vec<u64> = (0..100).map(|_| fresh_seed()).collect();
-    run_all(&seeds, 1, time)
+    run_all(simulation, &seeds, 1, time)
+}
+
+/// Runs the seeds that are set in the environment, or else fresh ones for `time`.
+fn run_chosen(simulation: Simulation, time: Duration) -> Summary {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    match seeds_asked_for() {
+        Some(seeds) => run_all(simulation, &seeds, cores, Duration::MAX),
+        None => run_fresh(simulation, time),
+    }
 }
 
 #[test]
 fn sim_seeds_violate_no_invariant() {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let summary = match seeds_asked_for() {
-        Some(seeds) => run_all(&seeds, cores, Duration::MAX),
-        None => run_fresh(Duration::from_secs(4)),
-    };
-    summary.assert_passed();
+    run_chosen(FAULTS, Duration::from_secs(4)).assert_passed();
+}
+
+#[test]
+fn sim_forks_lose_no_write() {
+    run_chosen(FORKS, Duration::from_secs(2)).assert_passed();
 }
 
 #[test]
 #[ignore = "slow"]
 fn further_seeds_violate_no_invariant() {
-    run_fresh(Duration::from_secs(24)).assert_passed();
+    run_fresh(FAULTS, Duration::from_secs(24)).assert_passed();
 }
 
 /// A seed reproduces a failure only if runs are deterministic.
 #[test]
 #[ignore = "slow"]
 fn sim_is_deterministic() {
+    [FAULTS, FORKS].into_iter().for_each(assert_is_deterministic);
+}
+
+fn assert_is_deterministic(simulation: Simulation) {
     let seed = fresh_seed();
     eprintln!("seed {seed}");
-    let first = run_seed(seed);
-    let second = run_seed(seed);
+    let first = run_seed(simulation, seed);
+    let second = run_seed(simulation, seed);
     assert!(!first.log.is_empty(), "seed {seed} panicked");
     for (number, (first, second)) in first.log.lines().zip(second.log.lines()).enumerate() {
         assert_eq!(first, second, "line {} of seed {seed}", number + 1);

@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use support::number;
 
-use crate::sim::run_seed;
 use crate::sim::scenarios::SCENARIOS;
+use crate::sim::{FAULTS, FORKS, Simulation, run_seed};
 use crate::state::model;
 
 /// The number of seeds within which a mutant must be caught.
@@ -201,7 +201,8 @@ fn catch(mutant: &str, first: u64) -> Option<Caught> {
     let page = std::fs::read_to_string(page_path()).unwrap();
     let row = page.lines().find(|row| row.starts_with(&format!("| `{mutant}` |")));
     let is_named = |name: &str| row.is_some_and(|row| row.contains(&format!("scenario `{name}`")));
-    let seeds = |seeds: Range<u64>| catch_by_seeds(first, seeds);
+    let simulation = if mutant.starts_with("mutant_fork_") { FORKS } else { FAULTS };
+    let seeds = |seeds: Range<u64>| catch_by_seeds(simulation, first, seeds);
     catch_by_scenarios(is_named)
         .or_else(|| seeds(0..SEEDS_FIRST))
         .or_else(catch_by_model)
@@ -229,7 +230,7 @@ fn catch_by_scenarios(is_chosen: impl Fn(&str) -> bool) -> Option<Caught> {
 }
 
 /// Runs seeds in parallel and returns the first one with a violation.
-fn catch_by_seeds(first: u64, range: Range<u64>) -> Option<Caught> {
+fn catch_by_seeds(simulation: Simulation, first: u64, range: Range<u64>) -> Option<Caught> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let next = AtomicU64::new(range.start);
     let best = Mutex::new(None::<Caught>);
@@ -242,7 +243,7 @@ fn catch_by_seeds(first: u64, range: Range<u64>) -> Option<Caught> {
                     if is_over || seeds >= range.end {
                         return;
                     }
-                    let report = run_seed(first + seeds);
+                    let report = run_seed(simulation, first + seeds);
                     let Some(violation) = report.violations.first() else { continue };
                     let mut best = best.lock();
                     if best.as_ref().is_none_or(|best| seeds + 1 < best.seeds) {

@@ -43,6 +43,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The clients of the liveness check are numbered from here.
 const FIRST_PROBE: usize = 900;
 
+/// The stack size of a thread that runs a simulation.
+pub(crate) const STACK_BYTES: usize = 16 << 20;
+
 /// The result of one run.
 pub(crate) struct Report {
     pub(crate) seed: u64,
@@ -87,6 +90,15 @@ pub(crate) fn in_simulation<T>(
     plan: Plan,
     scenario: impl AsyncFnOnce(&Arc<World>, &Rc<[Arc<Host>]>) -> T,
 ) -> T {
+    in_prepared_simulation(plan, |_| (), scenario)
+}
+
+/// Like [`in_simulation`]. Calls `prepare` with the machines before their members start.
+pub(crate) fn in_prepared_simulation<T>(
+    plan: Plan,
+    prepare: impl FnOnce(&[Arc<Host>]),
+    scenario: impl AsyncFnOnce(&Arc<World>, &Rc<[Arc<Host>]>) -> T,
+) -> T {
     fastrand::seed(plan.seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
@@ -101,6 +113,7 @@ pub(crate) fn in_simulation<T>(
         let hosts: Rc<[Arc<Host>]> = (0..world.plan.members + world.plan.spares)
             .map(|number| Host::new(number, &world))
             .collect();
+        prepare(&hosts);
         // All members start at once, since members of a new cluster wait for each other.
         let started = join_all(hosts.iter().map(|host| host.start()));
         if timeout(BOOTSTRAP_TIME_MAX, started).await.is_err() {
@@ -183,7 +196,7 @@ pub(crate) fn connection(world: &Arc<World>, hosts: &Rc<[Arc<Host>]>, client: us
     SimClient { world: Arc::clone(world), hosts: Rc::clone(hosts), client, member }
 }
 
-fn report(world: &World, faults: FaultCounts, history: &History) -> Report {
+pub(crate) fn report(world: &World, faults: FaultCounts, history: &History) -> Report {
     let mut calls = BTreeMap::new();
     for call in &history.calls {
         let outcome = match call.outcome {
@@ -210,7 +223,7 @@ fn report(world: &World, faults: FaultCounts, history: &History) -> Report {
 }
 
 /// Samples all members a few times per second; returns at the first violation.
-async fn monitor(world: &World, hosts: &[Arc<Host>]) {
+pub(crate) async fn monitor(world: &World, hosts: &[Arc<Host>]) {
     let mut seen = vec![0; hosts.len()];
     while world.checks.violations().is_empty() {
         sleep(SAMPLE_INTERVAL).await;

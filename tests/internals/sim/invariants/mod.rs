@@ -3,6 +3,7 @@
 //! The simulated storage of each member reports every commit to these checks, and a monitor samples the members' logs a
 //! few times per second. Client histories are checked separately, see `support/checkers`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ mod applied_in_order;
 mod applied_is_durable;
 mod log_matching;
 mod no_false_alarm;
+mod no_fork;
 mod one_leader_a_term;
 mod same_state;
 
@@ -43,8 +45,10 @@ struct Inner {
     one_leader: one_leader_a_term::OneLeaderATerm,
     same_state: same_state::SameState,
     log_matching: LogMatching,
-    /// The member whose data a scenario has changed.
-    altered: Option<usize>,
+    /// The members whose data a scenario has changed or swapped.
+    altered: BTreeSet<usize>,
+    /// Whether a scenario has started a second history.
+    may_fork: bool,
     commits: u64,
     installs: u64,
 }
@@ -66,19 +70,27 @@ impl Checks {
         let mut inner = self.inner.lock();
         inner.one_leader = one_leader_a_term::OneLeaderATerm::default();
         inner.same_state = same_state::SameState::default();
+        inner.may_fork = true;
     }
 
     /// Allows the state of `member` to differ, and the members to report that.
     pub(crate) fn expect_difference(&self, member: usize) {
-        self.inner.lock().altered = Some(member);
+        self.inner.lock().altered.insert(member);
+    }
+
+    /// Like [`Checks::expect_difference`], for a member whose log has another history, too.
+    pub(crate) fn expect_fork(&self, member: usize) {
+        self.expect_difference(member);
+        self.inner.lock().may_fork = true;
     }
 
     /// The violations so far.
     pub(crate) fn violations(&self) -> Vec<String> {
         let inner = self.inner.lock();
-        let alarm = no_false_alarm::check(&self.log).filter(|_| inner.altered.is_none());
-        let alarm = alarm.map(|(rule, what)| describe(rule, what));
-        inner.violations.iter().cloned().chain(alarm).collect()
+        let alarm = no_false_alarm::check(&self.log).filter(|_| inner.altered.is_empty());
+        let fork = no_fork::check(&self.log).filter(|_| !inner.may_fork);
+        let reported = fork.into_iter().chain(alarm).map(|(rule, what)| describe(rule, what));
+        inner.violations.iter().cloned().chain(reported).collect()
     }
 
     /// The number of entries applied, over all members.
@@ -109,7 +121,7 @@ impl Checks {
         traces::applied(member, commit.index);
         let mut inner = self.inner.lock();
         inner.commits += 1;
-        let is_altered = inner.altered == Some(member);
+        let is_altered = inner.altered.contains(&member);
         let found = [
             inner.in_order.check(member, &commit),
             inner.one_leader.check(&commit),

@@ -80,6 +80,8 @@ struct Inner {
     /// Set if this machine cannot start a member. There are three possible reasons: no member was ever added for the
     /// machine; the member's acknowledged data is damaged; the member was removed.
     is_lost: bool,
+    /// The last index of the log when the last member crashed.
+    last_index: u64,
 }
 
 /// A running member.
@@ -174,6 +176,7 @@ impl Host {
             is_used: false,
             etcd_data: None,
             is_lost: number >= world.plan.members,
+            last_index: 0,
         };
         let world = Arc::clone(world);
         let machine = Arc::new(machine);
@@ -226,6 +229,12 @@ impl Host {
     /// Whether the member has yet to join a running cluster.
     pub(crate) fn joins(&self) -> bool {
         self.machine.joins.load(Ordering::Relaxed) && self.inner.lock().state_dir.owner().is_none()
+    }
+
+    /// The last index of the log. If the member is down, a power loss may have left less.
+    pub(crate) fn last_index(&self) -> u64 {
+        let running = self.with(|_, log| log.last_index()).flatten();
+        running.unwrap_or_else(|| self.inner.lock().last_index)
     }
 
     /// The current disk. Replacing the machine also replaces the disk.
@@ -356,6 +365,7 @@ impl Host {
             Crash::PowerLoss => Loss::Random,
         };
         if let Some(process) = &inner.process {
+            inner.last_index = process.log.last_index().unwrap_or(0);
             process.scope.kill();
         }
         inner.is_used = false;
@@ -409,15 +419,18 @@ impl Host {
     /// Copies the disk, as a backup of the machine does.
     pub(crate) fn copy(&self) -> DiskCopy {
         let inner = self.inner.lock();
-        DiskCopy { disk: inner.disk.durable_copy(), state_dir: inner.state_dir.durable_copy() }
+        DiskCopy {
+            disk: inner.disk.durable_copy(),
+            state_dir: inner.state_dir.durable_copy(&self.world.checks),
+        }
     }
 
-    /// Restores the disk of a stopped machine from an older copy.
+    /// Restores the disk of a stopped machine from a copy.
     pub(crate) fn restore(&self, copy: &DiskCopy) {
         assert!(!self.is_up(), "its disk is in use");
         let mut inner = self.inner.lock();
         inner.disk = copy.disk.durable_copy();
-        inner.state_dir = copy.state_dir.durable_copy();
+        inner.state_dir = copy.state_dir.durable_copy(&self.world.checks);
     }
 
     /// Replaces the disk of a stopped machine with an empty one.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::clock;
 use quorate::tasks::Scope;
-use support::server::reports_difference;
+use support::server::{FORKED, reports_difference};
 use tokio::time::Instant;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
@@ -30,13 +30,19 @@ struct Inner {
     start: Instant,
     text: Mutex<String>,
     difference: OnceLock<String>,
+    fork: OnceLock<String>,
 }
 
 impl EventLog {
     /// Creates a log that starts at the current simulated time.
     pub(crate) fn new() -> EventLog {
         let start = now();
-        let inner = Inner { start, text: Mutex::default(), difference: OnceLock::new() };
+        let inner = Inner {
+            start,
+            text: Mutex::default(),
+            difference: OnceLock::new(),
+            fork: OnceLock::new(),
+        };
         EventLog { inner: Arc::new(inner) }
     }
 
@@ -71,6 +77,11 @@ impl EventLog {
         self.inner.difference.get().map(String::as_str)
     }
 
+    /// The first line in which a member has reported that another one has forked from it.
+    pub(crate) fn fork(&self) -> Option<&str> {
+        self.inner.fork.get().map(String::as_str)
+    }
+
     /// Captures the log output of members on this thread while the guard lives.
     pub(crate) fn capture(&self) -> tracing::subscriber::DefaultGuard {
         let targets = Targets::new().with_target("quorate", LevelFilter::INFO);
@@ -102,6 +113,9 @@ impl io::Write for Line {
         self.0.record(source, text.trim_end());
         if reports_difference(&text) {
             self.0.inner.difference.get_or_init(|| format!("{source}: {}", text.trim()));
+        }
+        if text.contains(FORKED) {
+            self.0.inner.fork.get_or_init(|| format!("{source}: {}", text.trim()));
         }
         Ok(bytes.len())
     }

@@ -190,8 +190,8 @@ impl SimStateDir {
         *current = Arc::new(current.durable_copy());
     }
 
-    /// A separate copy of the durable files.
-    pub(crate) fn durable_copy(&self) -> SimStateDir {
+    /// A separate copy of the durable files, whose commits are reported to `checks`.
+    pub(crate) fn durable_copy(&self, checks: &Arc<Checks>) -> SimStateDir {
         let volume = self.current.lock().durable_copy();
         let current = Arc::new(Mutex::new(Arc::new(volume)));
         let cluster_version = Arc::new(Mutex::new(self.cluster_version()));
@@ -201,7 +201,7 @@ impl SimStateDir {
             cluster_version,
             owner,
             has_diverged: Arc::new(AtomicBool::new(self.has_diverged())),
-            checks: Arc::clone(&self.checks),
+            checks: Arc::clone(checks),
             member: self.member,
         }
     }

@@ -8,6 +8,7 @@ mod distance;
 mod divergence;
 mod expiry;
 mod failover;
+mod forks;
 mod formations;
 mod grown;
 mod health;
@@ -873,6 +874,13 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("damaged_leader_hands_over", health::damaged_leader_hands_over),
     ("diverged_leader_steps_down_alone", divergence::diverged_leader_steps_down_alone),
     ("diverged_member_is_found_while_it_lags", divergence::diverged_member_is_found_while_it_lags),
+    ("fork_copy_that_is_ahead_wins_no_election", forks::copy_that_is_ahead_wins_no_election),
+    ("fork_copy_that_is_behind_gets_no_snapshot", forks::copy_that_is_behind_gets_no_snapshot),
+    ("fork_copy_of_an_idle_cluster_is_taken_out", forks::copy_of_an_idle_cluster_is_taken_out),
+    (
+        "fork_replica_from_a_copy_does_not_stop_its_sole_voter",
+        forks::replica_from_a_copy_does_not_stop_its_sole_voter,
+    ),
     ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
     ("first_leader_is_lost", failover::first_leader_is_lost),
     ("leader_with_a_closed_port_hands_over", failover::leader_with_a_closed_port_hands_over),
