@@ -9,9 +9,10 @@
 #   gate        the slow unit tests of wal, storage and state, 200 fresh seeds of the simulation, failpoints, power loss,
 #               three minutes of the lifecycle, and a rolling upgrade from the last release
 #   slow        the slow tests, which `cargo test` leaves out
-#   sim         2,000 fresh seeds of the simulation (QUORATE_SIM_SEEDS=A..B: these)
+#   sim         2,000 fresh seeds of the simulation, each with and without a fork (QUORATE_SIM_SEEDS=A..B: these)
 #   model       the model check of early commits, and its planted bugs
-#   faults      kills, power loss, replaced machines, elections of programs, turns and failpoints, many rounds of each
+#   faults      kills, power loss, replaced machines, volumes of copies, elections of programs, turns and failpoints,
+#               many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures
 #   runbook     there is one cluster throughout an hour of the runbook's chapters and of slips, on fresh seeds
 #   restore     1 GiB (QUORATE_RESTORE_MIB) from a bucket that fails a fifth of the requests and is away for two minutes
@@ -79,9 +80,9 @@ step_faults() {
     QUORATE_KILLS=${QUORATE_KILLS:-50} QUORATE_POWER_CYCLES=${QUORATE_POWER_CYCLES:-60} \
         QUORATE_CHANGES=${QUORATE_CHANGES:-50} QUORATE_FAULT_MINUTES=${QUORATE_FAULT_MINUTES:-20} \
         QUORATE_ELECTION_FAULTS=${QUORATE_ELECTION_FAULTS:-200} QUORATE_REPAIRS=${QUORATE_REPAIRS:-50} \
-        QUORATE_TURN_ROUNDS=${QUORATE_TURN_ROUNDS:-100} \
+        QUORATE_TURN_ROUNDS=${QUORATE_TURN_ROUNDS:-100} QUORATE_FORK_ROUNDS=${QUORATE_FORK_ROUNDS:-20} \
         run durability::crash:: durability::power_loss:: ::failpoints:: cluster::replacement:: cluster::faults:: \
-        cluster::health:: election::random_faults:: turns_random::
+        cluster::health:: divergence::forks:: election::random_faults:: turns_random::
 }
 
 step_lifecycle() {

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use support::client::{channel, get, kv, put};
 use support::cluster::{Cluster, status};
 use support::ctl::try_ctl;
-use support::server::{MemberAddresses, Server, program_under_test};
+use support::server::{DIVERGED, MemberAddresses, Server, program_under_test};
 use support::wait::until_true;
 
 use crate::cluster::members::{add, join};
@@ -108,7 +108,7 @@ async fn member_of_another_incarnation_is_refused() {
 /// responded to its clients, and blamed its disk.
 #[tokio::test]
 #[ignore = "slow"]
-async fn member_whose_log_contradicts_the_leader_is_kept_out() {
+async fn member_whose_log_contradicts_the_majority_is_taken_out() {
     let mut cluster = Cluster::start(&program_under_test(), 3);
     cluster.expect_difference();
     let newest = cluster.leader().await;
@@ -135,13 +135,14 @@ async fn member_whose_log_contradicts_the_leader_is_kept_out() {
     for at in older {
         cluster.members[at].until_ready().await;
     }
-    // Otherwise the digest would take it out first, whenever it has one for an index that the others have reached.
-    cluster.members[newest].restart_with(&["--quorate-serve-diverged".to_owned()]);
+    cluster.members[newest].restart();
     let member = &cluster.members[newest];
-    let reason = "kept out, because its committed entry";
-    assert!(member.until_line(reason, TIMEOUT).await.contains("quoratectl member replace"));
-    let errors = status(member.endpoint()).await.expect("it serves its status").errors;
-    assert!(errors.iter().any(|error| error.contains(reason)), "{errors:?}");
+    member.until_line(DIVERGED, TIMEOUT).await;
+    let has_remedy = async || {
+        let errors = status(member.endpoint()).await.unwrap_or_default().errors;
+        errors.iter().any(|error| error.contains(DIVERGED) && error.contains("member replace"))
+    };
+    until_true("its status has the reason and the remedy", has_remedy).await;
     assert_eq!(count(&cluster.members[older[0]]).await, 0);
 }
 

@@ -10,8 +10,7 @@ use support::redis::Redis;
 use support::server::{DISAGREEMENT, Launch, MemberAddresses, Server, program_under_test};
 use support::zookeeper::{self, ZooKeeper, create, set_data};
 
-use super::drill::until_comparing;
-use super::{TIMEOUT, api_flags, assert_others_serve, until_taken_out};
+use super::{TIMEOUT, api_flags, assert_others_serve, until_comparing, until_taken_out};
 
 /// Flips one bit of the text `poison` in a command. Sizes, revisions and counters all remain equal.
 const MISREAD: &str = "misread_text=return(poison)";

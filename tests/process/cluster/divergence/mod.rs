@@ -1,21 +1,26 @@
 //! Members whose data differs from that of the others.
 //!
-//! - `drill`: makes volumes that differ, although their terms and indexes are equal
+//! - `volumes`: swaps data directories
+//! - `forks`: a volume from a copy of the cluster, which has another history
+//! - `twins`: makes volumes whose data differs, although their history is the same
 //! - `taken_out`: a member that differs from the majority stops serving, and the others carry on
 //! - `reported`: differences that take no member out
 //! - `recovery`: replacing members, and recovering the real data if the majority is the wrong side
 //! - `failpoints`: bugs in one member's `apply`
 
-mod drill;
 mod failpoints;
+mod forks;
 mod recovery;
 mod reported;
 mod taken_out;
+mod twins;
+mod volumes;
 
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest, RangeRequest, StatusResponse};
-use support::client::{channel, get, http_get, kv, maintenance, put};
+use quorate_state::level;
+use support::client::{channel, get, http_get, kv, maintenance, metric, put};
 use support::cluster::{Cluster, status};
 use support::ports::free_port;
 use support::server::{DIVERGED, Server};
@@ -44,6 +49,22 @@ async fn kill_all(cluster: &mut Cluster) {
 
 async fn status_of(member: &Server) -> StatusResponse {
     until("the member reports its status", async || status(member.endpoint()).await).await
+}
+
+/// Waits until a member that has just started is ready, at the latest feature level.
+async fn until_comparing(member: &mut Server) {
+    member.until_ready().await;
+    let level = async || metric(member.endpoint(), "quorate_feature_level").await;
+    until_true("the level has risen", async || level().await == f64::from(level::LATEST.0)).await;
+}
+
+/// Waits until all members have applied all entries that the leader has now.
+async fn until_applied(cluster: &Cluster) {
+    let index = status_of(&cluster.members[cluster.leader().await]).await.raft_index;
+    for member in &cluster.members {
+        let has_applied = async || status_of(member).await.raft_applied_index >= index;
+        until_true("all members have applied the last entry", has_applied).await;
+    }
 }
 
 async fn id(member: &Server) -> u64 {

@@ -8,21 +8,22 @@ use support::ctl::{ctl, try_ctl};
 use support::server::{DISAGREEMENT, DIVERGED, Server};
 use support::wait::until_true;
 
-use super::drill::{Difference, Drill, Side};
+use super::twins::{Difference, Twins};
+use super::volumes::Side;
 use super::{TIMEOUT, alarms, assert_others_serve, id, restart_adding, until_taken_out};
 
 const FLAG: &str = "--quorate-serve-diverged";
 
-/// Makes a cluster of two members, of which the second has the drill's volume.
-async fn two_members(difference: Difference) -> Drill {
-    let mut drill = Drill::new(difference).await;
-    drill.start_first(&[Side::Real, Side::Drill], &[]).await;
-    drill.cluster.members.truncate(2);
-    let endpoint = drill.cluster.members[0].endpoint();
+/// Makes a cluster of two members, of which the second has its altered volume.
+async fn two_members(difference: Difference) -> Twins {
+    let mut twins = Twins::new(difference).await;
+    twins.start_first(&[Side::Real, Side::Altered], &[]).await;
+    twins.cluster.members.truncate(2);
+    let endpoint = twins.cluster.members[0].endpoint();
     let listed = ctl(endpoint, "member list");
     let third = listed.lines().find(|line| line.contains(", m3,")).unwrap();
     ctl(endpoint, &format!("member remove {}", third.split(',').next().unwrap()));
-    drill
+    twins
 }
 
 async fn assert_is_ready(member: &Server) {
@@ -33,29 +34,29 @@ async fn assert_is_ready(member: &Server) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn two_members_that_differ_report_it_and_both_serve() {
-    let drill = two_members(Difference::User).await;
-    for (at, side) in [Side::Real, Side::Drill].into_iter().enumerate() {
-        let member = &drill.cluster.members[at];
+    let twins = two_members(Difference::User).await;
+    for (at, side) in [Side::Real, Side::Altered].into_iter().enumerate() {
+        let member = &twins.cluster.members[at];
         let report = member.until_line(DISAGREEMENT, TIMEOUT).await;
         assert!(["m1 (", "m2 (", "no majority"].iter().all(|it| report.contains(it)), "{report}");
         let is_counted =
             async || metric(member.endpoint(), "quorate_members_differing").await == 2.0;
         until_true("the metric counts both members", is_counted).await;
         assert_is_ready(member).await;
-        drill.assert_serves(at, side).await;
+        twins.assert_serves(at, side).await;
         assert_eq!(alarms(member).await, []);
     }
-    let top = try_ctl(&drill.cluster.endpoints().join(","), "top").unwrap_or_else(|text| text);
+    let top = try_ctl(&twins.cluster.endpoints().join(","), "top").unwrap_or_else(|text| text);
     assert!(top.contains("differs"), "{top}");
-    assert!(drill.cluster.members.iter().all(|member| member.line(DIVERGED).is_none()));
+    assert!(twins.cluster.members.iter().all(|member| member.line(DIVERGED).is_none()));
 }
 
 /// etcd's checksum covers only its own keys, so this alarm depends on the digest.
 #[tokio::test]
 #[ignore = "slow"]
 async fn corruption_check_raises_the_alarm_if_redis_keys_of_two_members_differ() {
-    let mut drill = two_members(Difference::RedisKey).await;
-    let cluster = &mut drill.cluster;
+    let mut twins = two_members(Difference::RedisKey).await;
+    let cluster = &mut twins.cluster;
     for member in &mut cluster.members {
         member.kill().await;
         restart_adding(member, "--corrupt-check-time=300ms");
@@ -72,18 +73,18 @@ async fn corruption_check_raises_the_alarm_if_redis_keys_of_two_members_differ()
 #[tokio::test]
 #[ignore = "slow"]
 async fn flag_keeps_a_member_serving_and_brings_it_back() {
-    let mut drill = Drill::new(Difference::Value).await;
-    drill.start_first(&[Side::Real, Side::Real], &[]).await;
-    let without_flag = drill.cluster.members[2].launched().extra.clone();
+    let mut twins = Twins::new(Difference::Value).await;
+    twins.start_first(&[Side::Real, Side::Real], &[]).await;
+    let without_flag = twins.cluster.members[2].launched().extra.clone();
     // With the flag, self-repair does not replace the member either.
-    drill.start_with(2, Side::Drill, &[FLAG, "--quorate-self-repair"]);
-    let wrong = &mut drill.cluster.members[2];
+    twins.start_with(2, Side::Altered, &[FLAG, "--quorate-self-repair"]);
+    let wrong = &mut twins.cluster.members[2];
     wrong.until_ready().await;
     wrong.until_line(DIVERGED, TIMEOUT).await;
     assert_is_ready(wrong).await;
-    drill.assert_serves(2, Side::Drill).await;
+    twins.assert_serves(2, Side::Altered).await;
 
-    let wrong = &mut drill.cluster.members[2];
+    let wrong = &mut twins.cluster.members[2];
     wrong.kill().await;
     wrong.restart_with(&without_flag);
     until_taken_out(wrong).await;
@@ -91,20 +92,20 @@ async fn flag_keeps_a_member_serving_and_brings_it_back() {
     wrong.restart_with(&[FLAG, "--quorate-self-repair"]);
     wrong.until_ready().await;
     assert_is_ready(wrong).await;
-    drill.assert_serves(2, Side::Drill).await;
-    assert_others_serve(&drill.cluster, 2).await;
+    twins.assert_serves(2, Side::Altered).await;
+    assert_others_serve(&twins.cluster, 2).await;
 }
 
 /// All other tests rely on this check.
 #[tokio::test]
 #[ignore = "slow"]
 async fn unexpected_difference_fails_a_test() {
-    let mut drill = Drill::new(Difference::Value).await;
-    drill.start(0, Side::Drill);
-    let mut unaware = Server::launch(drill.cluster.members[1].launched().clone());
+    let mut twins = Twins::new(Difference::Value).await;
+    twins.start(0, Side::Altered);
+    let mut unaware = Server::launch(twins.cluster.members[1].launched().clone());
     unaware.until_line(DISAGREEMENT, TIMEOUT).await;
     // A restart clears the log, but not the finding.
-    drill.cluster.members[0].kill().await;
+    twins.cluster.members[0].kill().await;
     unaware.kill().await;
     unaware.restart();
     assert!(catch_unwind(AssertUnwindSafe(|| drop(unaware))).is_err());

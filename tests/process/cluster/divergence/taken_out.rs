@@ -24,40 +24,41 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::drill::{Difference, Drill, Side, start_cluster};
+use super::twins::{Difference, Twins, start_cluster};
+use super::volumes::Side;
 use super::{TIMEOUT, assert_others_serve, id, kill_all, status_of, until_taken_out};
 use crate::cluster::members::{add, join};
 
-/// The member that gets the drill's volume.
+/// The member that gets its altered volume.
 const WRONG: usize = 2;
 
 /// Starts the two real members, and then the wrong one. Returns once it is taken out.
-async fn take_out_follower(drill: &mut Drill, flags: &[&str]) {
-    drill.start_first(&[Side::Real, Side::Real], flags).await;
-    drill.start_with(WRONG, Side::Drill, flags);
-    assert_taken_out_in_time(&drill.cluster.members[WRONG], clock::now()).await;
+async fn take_out_follower(twins: &mut Twins, flags: &[&str]) {
+    twins.start_first(&[Side::Real, Side::Real], flags).await;
+    twins.start_with(WRONG, Side::Altered, flags);
+    assert_taken_out_in_time(&twins.cluster.members[WRONG], clock::now()).await;
 }
 
 /// Starts the wrong member and one real one, which are no majority that agrees. Makes the wrong member the leader.
-async fn let_wrong_member_lead(drill: &mut Drill) {
-    drill.start(0, Side::Real);
-    drill.start(WRONG, Side::Drill);
+async fn let_wrong_member_lead(twins: &mut Twins) {
+    twins.start(0, Side::Real);
+    twins.start(WRONG, Side::Altered);
     for at in [0, WRONG] {
-        drill.cluster.members[at].until_ready().await;
+        twins.cluster.members[at].until_ready().await;
     }
-    drill.cluster.make_leader(WRONG).await;
-    drill.assert_serves(WRONG, Side::Drill).await;
+    twins.cluster.make_leader(WRONG).await;
+    twins.assert_serves(WRONG, Side::Altered).await;
 }
 
 /// Starts the remaining real member. Returns once the wrong one is taken out.
-async fn complete_majority(drill: &mut Drill) {
-    drill.start(1, Side::Real);
-    assert_taken_out_in_time(&drill.cluster.members[WRONG], clock::now()).await;
-    drill.cluster.members[1].until_ready().await;
+async fn complete_majority(twins: &mut Twins) {
+    twins.start(1, Side::Real);
+    assert_taken_out_in_time(&twins.cluster.members[WRONG], clock::now()).await;
+    twins.cluster.members[1].until_ready().await;
 }
 
 /// `began` is when the last of the three members was started, so the limit includes its start.
-async fn assert_taken_out_in_time(member: &Server, began: Instant) {
+pub(super) async fn assert_taken_out_in_time(member: &Server, began: Instant) {
     until_taken_out(member).await;
     let took = clock::now() - began;
     eprintln!("the member was taken out after {took:?}");
@@ -65,7 +66,7 @@ async fn assert_taken_out_in_time(member: &Server, began: Instant) {
 }
 
 /// Checks that `member` refuses everything but its status, with errors on which clients move on.
-async fn assert_serves_nothing(member: &Server) {
+pub(super) async fn assert_serves_nothing(member: &Server) {
     let endpoint = member.endpoint();
     let channel = channel(endpoint, TIMEOUT);
     let mut operate = OperateClient::new(channel.clone());
@@ -112,18 +113,18 @@ async fn assert_refuses_leadership(cluster: &Cluster) {
 
 #[tokio::test]
 async fn follower_with_other_data_serves_nothing() {
-    let mut drill = Drill::new(Difference::Value).await;
-    take_out_follower(&mut drill, &[]).await;
-    assert_serves_nothing(&drill.cluster.members[WRONG]).await;
-    assert_others_serve(&drill.cluster, WRONG).await;
+    let mut twins = Twins::new(Difference::Value).await;
+    take_out_follower(&mut twins, &[]).await;
+    assert_serves_nothing(&twins.cluster.members[WRONG]).await;
+    assert_others_serve(&twins.cluster, WRONG).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn leader_with_other_data_drops_its_clients_and_serves_nothing() {
-    let mut drill = Drill::new(Difference::Value).await;
-    let_wrong_member_lead(&mut drill).await;
-    let wrong = &drill.cluster.members[WRONG];
+    let mut twins = Twins::new(Difference::Value).await;
+    let_wrong_member_lead(&mut twins).await;
+    let wrong = &twins.cluster.members[WRONG];
     let mut watch = Watch::open(wrong.endpoint());
     watch.create(watch::create("k", "", 0));
     assert!(watch.next().await.created);
@@ -133,8 +134,8 @@ async fn leader_with_other_data_drops_its_clients_and_serves_nothing() {
     let mut tables = DynamoDb::to(wrong).await;
     tables.call("ListTables", &json!({})).await.unwrap();
 
-    complete_majority(&mut drill).await;
-    let wrong = &drill.cluster.members[WRONG];
+    complete_majority(&mut twins).await;
+    let wrong = &twins.cluster.members[WRONG];
     timeout(TIMEOUT, watch.try_next()).await.unwrap().expect_err("the watch ends");
     timeout(TIMEOUT, subscriber.read()).await.unwrap().expect_err("the connection ends");
     assert!(session.is_closed().await);
@@ -148,26 +149,26 @@ async fn leader_with_other_data_drops_its_clients_and_serves_nothing() {
         assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
     }
     assert_serves_nothing(wrong).await;
-    assert_others_serve(&drill.cluster, WRONG).await;
-    drill.assert_serves(0, Side::Real).await;
+    assert_others_serve(&twins.cluster, WRONG).await;
+    twins.assert_serves(0, Side::Real).await;
 }
 
-/// Brings the drill's volume into the real cluster, first as a follower and then as the leader.
+/// Brings an altered volume into the real cluster, first as a follower and then as the leader.
 async fn assert_is_found(difference: Difference) {
-    let mut drill = Drill::new(difference).await;
+    let mut twins = Twins::new(difference).await;
     for is_leader in [false, true] {
         if is_leader {
-            let_wrong_member_lead(&mut drill).await;
-            complete_majority(&mut drill).await;
+            let_wrong_member_lead(&mut twins).await;
+            complete_majority(&mut twins).await;
         } else {
-            take_out_follower(&mut drill, &[]).await;
+            take_out_follower(&mut twins, &[]).await;
         }
-        assert_serves_nothing(&drill.cluster.members[WRONG]).await;
-        assert_others_serve(&drill.cluster, WRONG).await;
+        assert_serves_nothing(&twins.cluster.members[WRONG]).await;
+        assert_others_serve(&twins.cluster, WRONG).await;
         for at in 0..WRONG {
-            drill.assert_serves(at, Side::Real).await;
+            twins.assert_serves(at, Side::Real).await;
         }
-        kill_all(&mut drill.cluster).await;
+        kill_all(&mut twins.cluster).await;
     }
 }
 
@@ -216,9 +217,9 @@ async fn member_with_another_item_is_taken_out() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn member_that_is_taken_out_votes_but_never_leads() {
-    let mut drill = Drill::new(Difference::Value).await;
-    take_out_follower(&mut drill, &[]).await;
-    let cluster = &mut drill.cluster;
+    let mut twins = Twins::new(Difference::Value).await;
+    take_out_follower(&mut twins, &[]).await;
+    let cluster = &mut twins.cluster;
     let mark = cluster.members[WRONG].launched().data_dir.join("member/DIVERGED");
     until_true("the member has recorded the difference", async || mark.exists()).await;
     let leader = cluster.leader().await;
@@ -241,7 +242,7 @@ async fn member_that_is_taken_out_votes_but_never_leads() {
     kv(channel(cluster.members[leader].endpoint(), TIMEOUT)).put(put("b", "")).await.unwrap();
     assert_refuses_leadership(cluster).await;
     assert_serves_nothing(&cluster.members[WRONG]).await;
-    drill.assert_serves(leader, Side::Real).await;
+    twins.assert_serves(leader, Side::Real).await;
 }
 
 #[tokio::test]
@@ -254,14 +255,14 @@ async fn learner_with_other_data_is_never_promoted() {
     all.push(addresses.clone());
     cluster.members.push(join(&addresses, &all));
     cluster.members[3].until_ready().await;
-    let mut drill = Drill::run(cluster, Difference::Value).await;
-    drill.start_first(&[Side::Real; 3], &[]).await;
-    drill.start(3, Side::Drill);
+    let mut twins = Twins::of(cluster, Difference::Value).await;
+    twins.start_first(&[Side::Real; 3], &[]).await;
+    twins.start(3, Side::Altered);
 
-    let learner = &drill.cluster.members[3];
+    let learner = &twins.cluster.members[3];
     until_taken_out(learner).await;
-    assert_others_serve(&drill.cluster, 3).await;
-    let leader = &drill.cluster.members[drill.cluster.leader().await];
+    assert_others_serve(&twins.cluster, 3).await;
+    let leader = &twins.cluster.members[twins.cluster.leader().await];
     let index = status_of(leader).await.raft_index;
     let has_caught_up = async || status_of(learner).await.raft_applied_index >= index;
     until_true("only its data is in the way of a promotion", has_caught_up).await;
@@ -273,19 +274,19 @@ async fn learner_with_other_data_is_never_promoted() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn corruption_checks_raise_no_alarm_for_a_member_that_is_taken_out() {
-    let mut drill = Drill::new(Difference::Value).await;
+    let mut twins = Twins::new(Difference::Value).await;
     let flags = [
         "--corrupt-check-time=100ms",
         "--feature-gates=CompactHashCheck=true,InitialCorruptCheck=true",
         "--compact-hash-check-time=300ms",
     ];
-    take_out_follower(&mut drill, &flags).await;
+    take_out_follower(&mut twins, &flags).await;
     // Both periodic checks compare alike, but only the one after a compaction logs that it has run.
-    let leader = &drill.cluster.members[drill.cluster.leader().await];
+    let leader = &twins.cluster.members[twins.cluster.leader().await];
     let mut keys = kv(channel(leader.endpoint(), TIMEOUT));
     let revision = revision(&keys.put(put("a", "")).await.unwrap().into_inner().header);
     keys.compact(CompactionRequest { revision, physical: true }).await.unwrap();
     leader.until_line("finished compaction hash check", TIMEOUT).await;
-    assert_others_serve(&drill.cluster, WRONG).await;
-    assert_eq!(drill.cluster.members[WRONG].ended(), None, "it keeps voting");
+    assert_others_serve(&twins.cluster, WRONG).await;
+    assert_eq!(twins.cluster.members[WRONG].ended(), None, "it keeps voting");
 }

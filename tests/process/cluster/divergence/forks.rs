@@ -1,0 +1,240 @@
+//! A drill runs on copies of all volumes, and one of its volumes then gets into the real cluster.
+//!
+//! `QUORATE_FORK_ROUNDS` sets how often a volume that is far ahead is swapped in (default: 1).
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use quorate_tasks::clock;
+use support::client::{channel, get, kv, metric, put};
+use support::cluster::Cluster;
+use support::number;
+use support::purge::write_until_purged;
+use support::server::{FORKED, Server, program_under_test};
+use support::wait::until_true;
+
+use super::recovery::{SELF_REPAIR, until_repaired};
+use super::taken_out::{assert_serves_nothing, assert_taken_out_in_time};
+use super::volumes::{self, Side};
+use super::{
+    TIMEOUT, assert_others_serve, kill_all, restart_adding, until_applied, until_comparing,
+};
+
+/// The member that gets the drill's volume, unless a test says otherwise.
+const WRONG: usize = 2;
+
+/// The number of clients that write at once.
+const WRITERS: usize = 50;
+
+/// What one side does after the volumes were copied.
+#[derive(Clone, Copy)]
+struct Course {
+    elections: usize,
+    writes: usize,
+    /// Whether its members purge their logs at the end.
+    purges: bool,
+}
+
+/// The real cluster, unless it is ahead.
+const QUIET: Course = Course { elections: 0, writes: 20, purges: false };
+
+/// The side that is ahead.
+const BUSY: Course = Course { elections: 5, writes: 150, purges: false };
+
+/// A cluster in which each member has a volume of each side.
+struct Drill {
+    cluster: Cluster,
+    /// The number of keys that the real side has written.
+    real_writes: usize,
+}
+
+impl Drill {
+    /// Starts a cluster of three members, and runs both sides. Afterwards, all members are stopped.
+    async fn new(real: Course, drill: Course) -> Drill {
+        let mut cluster = Cluster::start(&program_under_test(), 3);
+        cluster.expect_difference();
+        for member in &mut cluster.members {
+            until_comparing(member).await;
+        }
+        write(&cluster.members[0], "old", 1).await;
+        kill_all(&mut cluster).await;
+        cluster.members.iter().for_each(|member| volumes::save(member, Side::Real));
+        run_side(&mut cluster, Side::Drill, drill).await;
+        run_side(&mut cluster, Side::Real, real).await;
+        Drill { cluster, real_writes: real.writes }
+    }
+
+    fn start(&mut self, at: usize, side: Side) {
+        volumes::start(&mut self.cluster.members[at], side, &[] as &[&str]);
+    }
+
+    /// Gives the running member `at` the drill's volume, and waits until it is taken out.
+    async fn swap(&mut self, at: usize) {
+        self.cluster.members[at].kill().await;
+        self.start(at, Side::Drill);
+        assert_taken_out_in_time(&self.cluster.members[at], clock::now()).await;
+    }
+
+    /// Checks that the member `at` serves all real keys, and none of the drill's.
+    async fn assert_has_real_data(&self, at: usize) {
+        let member = &self.cluster.members[at];
+        assert_eq!(count(member, "old").await, 1);
+        assert_eq!(count(member, "Real").await, self.real_writes);
+        assert_eq!(count(member, "Drill").await, 0);
+    }
+
+    /// Checks that `wrong` serves nothing, and that the others report it and serve the real data.
+    async fn assert_is_outvoted(&self, wrong: usize) {
+        assert_serves_nothing(&self.cluster.members[wrong]).await;
+        assert_others_serve(&self.cluster, wrong).await;
+        for at in (0..3).filter(|at| *at != wrong) {
+            self.assert_has_real_data(at).await;
+            let endpoint = self.cluster.members[at].endpoint();
+            let is_counted = async || metric(endpoint, "quorate_members_differing").await == 1.0;
+            until_true("the metric counts the wrong member", is_counted).await;
+        }
+    }
+}
+
+/// Starts all members with their real volumes, and with `flags` in place of their earlier ones.
+async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
+    cluster.members.iter_mut().for_each(|member| volumes::start(member, Side::Real, flags));
+    for member in &mut cluster.members {
+        member.until_ready().await;
+    }
+}
+
+/// Runs `course` on the real volumes of the stopped `cluster`, and keeps the result as the volumes of `side`.
+async fn run_side(cluster: &mut Cluster, side: Side, course: Course) {
+    let short_log = ["--snapshot-count=100", "--snapshot-catchup-entries=10"];
+    start_all(cluster, if course.purges { &short_log } else { &[] }).await;
+    for _ in 0..course.elections {
+        cluster.make_leader((cluster.leader().await + 1) % 3).await;
+    }
+    let leader = &cluster.members[cluster.leader().await];
+    if side == Side::Drill {
+        let delete = DeleteRangeRequest { key: "old/0".into(), ..DeleteRangeRequest::default() };
+        kv(channel(leader.endpoint(), TIMEOUT)).delete_range(delete).await.unwrap();
+    }
+    write(leader, &format!("{side:?}"), course.writes).await;
+    if course.purges {
+        join_all(cluster.members.iter().map(|member| write_until_purged(member.endpoint()))).await;
+    }
+    // A log stores its committed position with the next entry that it flushes.
+    until_applied(cluster).await;
+    write(leader, "last", 1).await;
+    until_applied(cluster).await;
+    kill_all(cluster).await;
+    cluster.members.iter().for_each(|member| volumes::save(member, side));
+}
+
+/// Writes `count` keys in the directory `name`.
+async fn write(member: &Server, name: &str, count: usize) {
+    let keys = kv(channel(member.endpoint(), TIMEOUT));
+    let writer = async |first: usize| {
+        for number in (first..count).step_by(WRITERS) {
+            keys.clone().put(put(format!("{name}/{number}"), "")).await.unwrap();
+        }
+    };
+    join_all((0..WRITERS).map(writer)).await;
+}
+
+/// Counts the keys in the directory `name`, by a linearizable read.
+async fn count(member: &Server, name: &str) -> usize {
+    let range_end = format!("{name}0").into();
+    let all = RangeRequest { range_end, count_only: true, ..get(format!("{name}/")) };
+    let read = kv(channel(member.endpoint(), TIMEOUT)).range(all).await.unwrap();
+    read.into_inner().count.try_into().unwrap()
+}
+
+/// Regression: the drill's volume won the election, and its snapshot replaced the data of both real members.
+#[tokio::test]
+#[ignore = "slow"]
+async fn volume_that_is_far_ahead_replaces_no_data() {
+    let far_ahead = Course { writes: 10_000, purges: true, ..BUSY };
+    let mut drill = Drill::new(QUIET, far_ahead).await;
+    for round in 0..number("QUORATE_FORK_ROUNDS", 1) as usize {
+        let wrong = round % 3;
+        // Across a restart of all. The last member starts only once the first two have met.
+        let [first, last] = [1, 2].map(|after| (wrong + after) % 3);
+        drill.start(wrong, Side::Drill);
+        drill.start(first, Side::Real);
+        drill.cluster.members[first].until_line(FORKED, TIMEOUT).await;
+        drill.start(last, Side::Real);
+        drill.cluster.members[last].until_ready().await;
+        assert_taken_out_in_time(&drill.cluster.members[wrong], clock::now()).await;
+        drill.assert_is_outvoted(wrong).await;
+        kill_all(&mut drill.cluster).await;
+
+        // In a running cluster, in place of the leader and of a follower in turn.
+        start_all(&mut drill.cluster, &[]).await;
+        drill.cluster.make_leader(if round % 2 == 0 { wrong } else { first }).await;
+        drill.swap(wrong).await;
+        drill.assert_is_outvoted(wrong).await;
+        kill_all(&mut drill.cluster).await;
+    }
+}
+
+/// Regression: nobody compared a follower that was ahead, and it acknowledged entries without storing them.
+#[tokio::test]
+#[ignore = "slow"]
+async fn follower_that_is_ahead_counts_for_no_commit() {
+    let mut drill = Drill::new(QUIET, BUSY).await;
+    start_all(&mut drill.cluster, &[]).await;
+    drill.cluster.make_leader(0).await;
+    drill.swap(WRONG).await;
+    drill.assert_is_outvoted(WRONG).await;
+
+    drill.cluster.members[1].kill().await;
+    let mut keys = kv(channel(drill.cluster.members[0].endpoint(), Duration::from_secs(1)));
+    keys.put(put("k", "")).await.expect_err("only the leader stores it");
+    drill.cluster.members[1].restart();
+    drill.cluster.members[1].until_ready().await;
+
+    let wrong = &mut drill.cluster.members[WRONG];
+    wrong.kill().await;
+    restart_adding(wrong, SELF_REPAIR);
+    until_repaired(&drill.cluster).await;
+    drill.assert_has_real_data(WRONG).await;
+}
+
+/// Regression: once the leader had changed, the member passed its probes. No metric counted it, and self-repair did not
+/// replace it.
+#[tokio::test]
+#[ignore = "slow"]
+async fn follower_that_is_behind_fails_its_probes_and_repairs_itself() {
+    let mut drill = Drill::new(BUSY, QUIET).await;
+    start_all(&mut drill.cluster, &[]).await;
+    drill.cluster.make_leader(0).await;
+    drill.swap(WRONG).await;
+    drill.cluster.make_leader(1).await;
+    drill.assert_is_outvoted(WRONG).await;
+
+    drill.cluster.members[WRONG].kill().await;
+    volumes::start(&mut drill.cluster.members[WRONG], Side::Drill, &[SELF_REPAIR]);
+    until_repaired(&drill.cluster).await;
+    drill.assert_has_real_data(WRONG).await;
+    let endpoint = drill.cluster.members[1].endpoint();
+    let is_reset = async || metric(endpoint, "quorate_members_differing").await == 0.0;
+    until_true("the metric no longer counts the replaced member", is_reset).await;
+}
+
+/// Regression: the drill's volume, with all its log, won the election. The real members refused it, and nobody served.
+#[tokio::test]
+#[ignore = "slow"]
+async fn real_member_elects_no_copy_and_can_continue_alone() {
+    let mut drill = Drill::new(QUIET, BUSY).await;
+    drill.start(0, Side::Real);
+    drill.start(WRONG, Side::Drill);
+    drill.cluster.members[0].until_line(FORKED, TIMEOUT).await;
+    drill.start(1, Side::Real);
+    drill.cluster.members[1].until_ready().await;
+    assert_taken_out_in_time(&drill.cluster.members[WRONG], clock::now()).await;
+    drill.assert_is_outvoted(WRONG).await;
+
+    kill_all(&mut drill.cluster).await;
+    restart_adding(&mut drill.cluster.members[0], "--force-new-cluster");
+    drill.cluster.members[0].until_ready().await;
+    drill.assert_has_real_data(0).await;
+}
