@@ -12,7 +12,7 @@
 //! **Invariant:** a machine that is missing from its list never forms a cluster. It assumes that the others reach it
 //! under its host name, and joins if a running cluster lists that.
 
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use quorate_dial::hosts;
 
@@ -51,10 +51,12 @@ impl Machine for ThisMachine {
     }
 
     fn has_address(&self, address: IpAddr) -> bool {
-        // Binding alone proves nothing with `ip_nonlocal_bind`. So ask which source address the kernel would choose:
-        // for one of its own, it chooses the same. Connecting a UDP socket sends nothing.
+        // Binding alone proves nothing with `ip_nonlocal_bind`, but the kernel routes only from its own IPv4 addresses.
+        // For IPv6 it does not check that, but chooses an own address as the source for itself. Connecting a UDP
+        // socket sends nothing.
         let source = || {
-            let socket = UdpSocket::bind((if address.is_ipv4() { "0.0.0.0" } else { "::" }, 0))?;
+            let from = if address.is_ipv4() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+            let socket = UdpSocket::bind((from, 0))?;
             socket.connect((address, PEER_PORT))?;
             socket.local_addr()
         };
