@@ -234,9 +234,13 @@ impl ListedMembers {
     async fn request_page(&self, url: &Url) -> io::Result<Option<Listing>> {
         let at = url.host_port();
         let lookup = async { Ok(lookup_host(&at).await?.collect()) };
-        let connect = |address| self.connect(url, address);
-        let socket = Destination::new(at.clone()).dial(self.timeout, lookup, connect).await?;
-        let page = quorate_http1::send(socket, &at, Request::get("/members"), Bytes::new()).await?;
+        // An address wins only with its response, because a server may refuse the caller after the handshake.
+        let authority = at.as_str();
+        let request = |address| async move {
+            let socket = self.connect(url, address).await?;
+            quorate_http1::send(socket, authority, Request::get("/members"), Bytes::new()).await
+        };
+        let page = Destination::new(at.clone()).dial(self.timeout, lookup, request).await?;
         Listing::parse(&page)
     }
 }

@@ -17,11 +17,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::try_join;
 use futures_util::stream::FuturesUnordered;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::sleep;
 
 /// How long an attempt runs before the next one begins, unless it fails sooner.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
+
+/// What an HTTP/2 client sends first: the preface, and an empty SETTINGS frame.
+const HTTP2_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// A host and a port to connect to. Clones take turns at which address comes first.
 #[derive(Clone, Debug)]
@@ -55,6 +60,43 @@ impl Destination {
         lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
         connect: impl Fn(SocketAddr) -> F,
     ) -> io::Result<T> {
+        self.race(limit, lookup, |address, _| connect(address)).await
+    }
+
+    /// Like [`Destination::dial`], but among several addresses, only one whose server responds to HTTP/2 can win. A server
+    /// may hang, or refuse the caller's address or certificate after the caller's part of the handshake is complete.
+    ///
+    /// # Errors
+    /// As for [`Destination::dial`].
+    pub async fn dial_http2<
+        T: AsyncRead + AsyncWrite + Unpin,
+        F: Future<Output = io::Result<T>>,
+    >(
+        &self,
+        limit: Duration,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+        connect: impl Fn(SocketAddr) -> F,
+    ) -> io::Result<T> {
+        let attempt = |address, has_choice: bool| {
+            // The probe has a connection of its own, because the caller's library needs an unused one.
+            let probe = has_choice.then(|| connect(address));
+            let connecting = connect(address);
+            async move {
+                let Some(probe) = probe else { return connecting.await };
+                let (connection, ()) = try_join(connecting, greet(probe)).await?;
+                Ok(connection)
+            }
+        };
+        self.race(limit, lookup, attempt).await
+    }
+
+    /// Returns the first success of `attempt`, which gets an address, and whether the name has others.
+    async fn race<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        limit: Duration,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+        attempt: impl Fn(SocketAddr, bool) -> F,
+    ) -> io::Result<T> {
         let mut deadline = pin!(sleep(limit));
         let mut addresses = tokio::select! {
             biased;
@@ -76,7 +118,7 @@ impl Destination {
             let index = attempts.len();
             if let Some(&address) = addresses.get(index) {
                 attempts.push((address, None));
-                let connecting = connect(address);
+                let connecting = attempt(address, count > 1);
                 pending.push(async move { (index, connecting.await) });
             }
             tokio::select! {
@@ -116,6 +158,21 @@ impl Destination {
     }
 }
 
+/// Waits until the server of the connection responds to the beginning of HTTP/2.
+async fn greet<T: AsyncRead + AsyncWrite + Unpin>(
+    connecting: impl Future<Output = io::Result<T>>,
+) -> io::Result<()> {
+    let mut connection = connecting.await?;
+    connection.write_all(HTTP2_GREETING).await?;
+    connection.flush().await?;
+    connection.read_u8().await.map(drop).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => {
+            io::Error::new(error.kind(), "the server closed the connection")
+        }
+        _ => error,
+    })
+}
+
 /// How much `error` tells about the server. A handshake that failed tells most, and a missing route least.
 fn weight(error: &io::Error) -> u8 {
     match error.kind() {
@@ -128,6 +185,7 @@ fn weight(error: &io::Error) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
     use std::future::{pending, ready};
 
     use super::*;
@@ -175,6 +233,28 @@ mod tests {
         let destination = named();
         for expected in [1, 2, 1] {
             assert_eq!(dial(&destination.clone(), &[WORKS, WORKS]).await, Ok(expected));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn address_that_accepts_and_then_fails_does_not_win() {
+        for first in [SILENT, REFUSES] {
+            let servers = RefCell::new(Vec::new());
+            let addresses = [first, WORKS].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
+            let connect = async |address: SocketAddr| {
+                let (client, mut server) = tokio::io::duplex(64);
+                match address.port() {
+                    REFUSES => server.shutdown().await?,
+                    WORKS => server.write_u16(WORKS).await?,
+                    _ => {}
+                }
+                servers.borrow_mut().push(server);
+                Ok(client)
+            };
+            let dialed = named().dial_http2(LIMIT, ready(Ok(addresses.into())), connect).await;
+            let mut connection = dialed.unwrap();
+            let read = tokio::time::timeout(LIMIT, connection.read_u16()).await;
+            assert_eq!(read.unwrap().unwrap(), WORKS);
         }
     }
 

@@ -242,7 +242,7 @@ impl Service<Uri> for Dialer {
         let dialed = async move {
             let limit = dialer.connector.timeouts.call();
             let connect = |address| dialer.connect(address);
-            let socket = dialer.destination.dial(limit, dialer.look_up(), connect).await?;
+            let socket = dialer.destination.dial_http2(limit, dialer.look_up(), connect).await?;
             Ok(TokioIo::new(CoalescingStream::new(socket)))
         };
         dialed.boxed()
