@@ -8,9 +8,10 @@ use std::process::{Command, ExitCode};
 
 use quorate_etcd_files::text;
 
-use crate::config::{Config, ConfigExit, Url};
+use crate::bootstrap::{BootError, OpenError};
+use crate::config::{Config, ConfigExit, StoredHost, Url};
 use crate::release::QUORATE_VERSION;
-use crate::server::{ExitReason, Server, signals};
+use crate::server::{ExitReason, Server, ServerError, signals};
 use crate::{demo, logging};
 
 /// Runs the program with the arguments and the environment of this process.
@@ -62,16 +63,28 @@ pub fn main() -> ExitCode {
     match Server::open(parsed.config).and_then(Server::run) {
         Ok(ExitReason::Code(code)) => code,
         Ok(ExitReason::Signal(signal)) => terminate_by(signal),
-        Ok(ExitReason::Restart) => {
-            let error = quorate_os::execute_again(configure_allocator);
-            tracing::error!(%error, "cannot restart; start the member again");
-            ExitCode::FAILURE
+        Ok(ExitReason::Restart) => restart(None),
+        Err(ServerError::Boot(BootError::Files(OpenError::GuessedHost(stored)))) => {
+            tracing::info!(host = stored.host, "restarting with the host in this member's data");
+            restart(Some(&stored))
         }
         Err(error) => {
             tracing::error!(%error, "cannot start");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Replaces the process with a new run. Returns only on failure.
+fn restart(stored: Option<&StoredHost>) -> ExitCode {
+    let error = quorate_os::execute_again(|command| {
+        configure_allocator(command);
+        // The next run may have other data, or none.
+        command.env_remove(StoredHost::VARIABLE);
+        command.envs(stored.map(|stored| (StoredHost::VARIABLE, stored.encode())));
+    });
+    tracing::error!(%error, "cannot restart; start the member again");
+    ExitCode::FAILURE
 }
 
 /// Logs the release, the data directory and the URLs of the member.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
-use quorate_base::config::Config;
+use quorate_base::config::{Config, StoredHost};
 use quorate_base::data_dir::{DataDir, DataDirError};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::Metrics;
@@ -66,6 +66,9 @@ pub enum OpenError {
     /// The data contradicts the settings.
     #[error(transparent)]
     Settings(#[from] SecondCluster),
+    /// The member must start again, because its settings follow from a wrong guess.
+    #[error("this member has the host {} in its data", .0.host)]
+    GuessedHost(StoredHost),
     /// The state is damaged.
     #[error(
         "{source}; the state in {path} is damaged: remove the member from the cluster, empty \
@@ -148,7 +151,7 @@ impl OpenError {
             | Self::Values { .. }
             | Self::StateLost { .. }
             | Self::LogLost { .. } => true,
-            Self::Wal(_) | Self::Import(_) | Self::Settings(_) => false,
+            Self::Wal(_) | Self::Import(_) | Self::Settings(_) | Self::GuessedHost(_) => false,
         }
     }
 
@@ -357,6 +360,10 @@ fn check_members(
         let path = config.data_dir.clone();
         let expected = Identity { member_id, ..identity };
         return Err(DataDirError::OtherOwner { path, found: identity, expected }.into());
+    }
+    let own = members.get(&identity.member_id.0);
+    if let Some(stored) = own.and_then(|own| settings::corrected_host(config, own)) {
+        return Err(OpenError::GuessedHost(stored));
     }
     settings::warn_of_differences(config, &members, &membership.voter_ids().collect());
     Ok(())

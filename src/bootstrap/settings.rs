@@ -11,8 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use quorate_base::config::{Config, Url};
+use quorate_base::config::{Config, StoredHost, Url};
 use quorate_base::identity::{ClusterId, Identity, MemberId};
+use quorate_dial::hosts;
 use quorate_raft::types::MemberNode;
 
 /// The data has always been that of a single member, but the settings are for a cluster of several.
@@ -95,6 +96,14 @@ pub(super) fn described_instead(
     };
     let mut others = members.iter().filter(|(id, _)| **id != owner.0);
     others.find(|(_, node)| is_described(node)).map(|(id, _)| MemberId(*id))
+}
+
+/// The host and the name of `own`, if this member has guessed others.
+pub(super) fn corrected_host(config: &Config, own: &MemberNode) -> Option<StoredHost> {
+    let guess = config.members.as_ref()?.guessed_host.as_ref()?;
+    let url = Url::parse(own.peer_urls.first()?).ok()?;
+    let host = hosts::parse_list(url.host()).ok()?.pop()?;
+    (host != *guess || own.name != config.name).then(|| StoredHost { host, name: own.name.clone() })
 }
 
 /// The peer URLs that the flags give this member. The default is left out, because it says nothing about this machine.

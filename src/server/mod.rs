@@ -450,7 +450,6 @@ impl WorkerThreads<'_> {
             tasks::spawn("timeline", timeline::record(Arc::clone(self.member)));
         }
         self.enable_api_metrics();
-        let is_unlisted = self.config.is_unlisted();
         for (number, worker_thread) in worker_threads.into_iter().enumerate() {
             let runtime = single_threaded()?;
             let connections = dispatcher.add_worker();
@@ -474,7 +473,7 @@ impl WorkerThreads<'_> {
                     if let Some(ready) = ready {
                         let health = disconnect_when_out_of_service(Arc::clone(&member), registry);
                         tasks::spawn("redis-health", health);
-                        tasks::spawn("publish", publish(member, worker, is_unlisted, ready));
+                        tasks::spawn("publish", publish(member, worker, ready));
                     }
                     connection::serve_all(
                         Arc::new(services),
@@ -503,15 +502,7 @@ impl WorkerThreads<'_> {
 }
 
 /// Publishes the member to its cluster, and sends `ready` once it can serve clients.
-async fn publish(
-    member: Arc<Member>,
-    worker: Arc<Worker>,
-    is_unlisted: bool,
-    ready: oneshot::Sender<()>,
-) {
-    if is_unlisted {
-        member.cluster.keep_published(&worker).await;
-    }
+async fn publish(member: Arc<Member>, worker: Arc<Worker>, ready: oneshot::Sender<()>) {
     member.cluster.publish(&worker).await;
     member.cluster.wait_joined().await;
     member.node().wait_for_floor().await;

@@ -213,7 +213,6 @@ impl MemberBuilder {
                 reads: reads(),
                 writes: writes(),
                 audit: Arc::clone(&audit),
-                kept: Default::default(),
             }),
             reads: reads(),
             writes: writes(),

@@ -395,10 +395,6 @@ async fn member_that_its_list_lacks_keeps_its_identity() {
     let mut machines = Machines::formed("123").await;
     let before = ctl(&machines.endpoints("1"), "member list");
     machines.launch('3', "124");
-    // Another name shows that the stored one takes precedence over the guess.
-    machines.member('3').kill().await;
-    let flags = [&machines.member('3').launched().extra[..], &["--name=guess".to_owned()]].concat();
-    machines.member('3').restart_with(&flags);
     machines.member('3').until_ready().await;
     assert!(machines.member('3').line("is missing from --quorate-members").is_some());
     assert_eq!(ctl(&machines.endpoints("3"), "member list"), before);

@@ -6,12 +6,14 @@
 //! 2. the address in `--listen-peer-urls`, which tells several members on one machine apart
 //! 3. the machine's host name, in its short or its full form
 //! 4. the machine's addresses
+//! 5. the host or the name in its data; see [`StoredHost`]
 //!
 //! The host name precedes the addresses because it needs no DNS, and because Debian resolves it to 127.0.1.1.
 //!
-//! **Invariant:** a machine that is missing from its list never forms a cluster. It assumes that the others reach it
-//! under its host name, and joins if a running cluster lists that.
+//! **Invariant:** a machine that is missing from its list never forms a cluster. Without data, it assumes that the
+//! others reach it under its host name, and joins if a running cluster lists that.
 
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 
 use quorate_dial::hosts;
@@ -64,6 +66,34 @@ impl Machine for ThisMachine {
     }
 }
 
+/// The host and the name that a member has in its data.
+///
+/// The settings are needed to open the data. So a member that has had to guess its host starts again once it knows
+/// better, with this value in its environment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredHost {
+    /// The host of its first peer URL.
+    pub host: String,
+    /// Empty if it has not published one.
+    pub name: String,
+}
+
+impl StoredHost {
+    /// The environment variable with the result of [`StoredHost::encode`].
+    pub const VARIABLE: &str = "QUORATE_STORED_HOST";
+
+    /// The host, a space, and the name.
+    pub fn encode(&self) -> String {
+        format!("{} {}", self.host, self.name)
+    }
+
+    pub(super) fn from_env(env: &[(OsString, OsString)]) -> Option<StoredHost> {
+        let (_, text) = env.iter().find(|(name, _)| name == Self::VARIABLE)?;
+        let (host, name) = text.to_str()?.split_once(' ')?;
+        Some(StoredHost { host: host.to_owned(), name: name.to_owned() })
+    }
+}
+
 /// The value of `--quorate-members`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostList {
@@ -72,6 +102,8 @@ pub struct HostList {
     listen_address: Option<IpAddr>,
     /// Whether the list lacked this machine when the member started, and no other setting lists the members.
     pub lacks_machine: bool,
+    /// The host that the member has assumed, if neither the list nor its data has told it.
+    pub guessed_host: Option<String>,
 }
 
 impl HostList {
@@ -119,6 +151,7 @@ fn most_reachable(urls: Vec<Url>) -> Option<Url> {
 pub(super) fn fill(
     values: &mut Values,
     machine: &dyn Machine,
+    stored: Option<&StoredHost>,
 ) -> Result<Option<HostList>, ConfigError> {
     let text = values.text("quorate-members");
     if text.is_empty() {
@@ -132,15 +165,24 @@ pub(super) fn fill(
     let listened = most_reachable(values.urls("listen-peer-urls"));
     let listen_address = listened.and_then(|url| url.host().parse::<IpAddr>().ok());
     let listen_address = listen_address.filter(|address| !address.is_unspecified());
-    let mut list = HostList { hosts, listen_address, lacks_machine: false };
+    let mut list = HostList { hosts, listen_address, lacks_machine: false, guessed_host: None };
 
-    let listed = named_in(values, &list.hosts).or_else(|| list.find(machine)).cloned();
-    let own = listed.clone().unwrap_or_else(|| unlisted_host(machine, listen_address));
+    let in_data = || {
+        let StoredHost { host, name } = stored?;
+        hosts::find(&list.hosts, host).or_else(|| hosts::find(&list.hosts, name))
+    };
+    let listed =
+        named_in(values, &list.hosts).or_else(|| list.find(machine)).or_else(in_data).cloned();
+    let known = listed.clone().or_else(|| Some(stored?.host.clone()));
+    let own = known.unwrap_or_else(|| {
+        list.guessed_host.insert(unlisted_host(machine, listen_address)).clone()
+    });
     // The default directory follows from an explicit name only, or it would change with the form of the list.
     if !values.is_given("name") {
         values.set_default("data-dir", "default.etcd")?;
     }
-    values.set_default("name", name_of(&own))?;
+    let stored = stored.filter(|stored| listed.is_none() && !stored.name.is_empty());
+    values.set_default("name", stored.map_or(name_of(&own), |stored| &stored.name))?;
     // No other machine can be a member if this one is listed under a loopback address.
     let peer_address = if url::is_loopback(&own) { &own } else { "0.0.0.0" };
     values.set_default("listen-client-urls", &clients.url("0.0.0.0"))?;
@@ -288,6 +330,25 @@ mod tests {
         ] {
             let config = parse(host_name, &format!("--quorate-members={flags}")).config;
             assert_eq!((config.name.as_str(), config.is_unlisted()), (name, false), "{flags}");
+        }
+    }
+
+    #[test]
+    fn stored_host_replaces_only_a_guess() {
+        for (list, stored, name, host, is_unlisted) in [
+            ("m1.q.test,m2.q.test", "m2.q.test m2.q.test", "m2.q.test", "m2.q.test", false),
+            ("m1,m2", "10.0.0.9 m2", "m2", "m2", false),
+            ("m1,m2", "m3.q.test third", "third", "m3.q.test", true),
+            ("m1,m2", "m3.q.test ", "m3.q.test", "m3.q.test", true),
+            ("db1,db2", "db1 db1", "db2", "db2", false),
+        ] {
+            let flags = [&format!("--quorate-members={list}"), "--quorate-trusted-network"];
+            let no_file = |_: &std::path::Path| unreachable!("no file is named");
+            let env = [(StoredHost::VARIABLE, stored)];
+            let config = Config::for_machine(&Named("vm2"), flags, env, no_file).unwrap().config;
+            assert_eq!((config.name.as_str(), config.is_unlisted()), (name, is_unlisted));
+            assert_eq!(config.advertise_client_urls[0].host(), host, "{stored}");
+            assert_eq!(config.members.unwrap().guessed_host, None);
         }
     }
 

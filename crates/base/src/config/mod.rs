@@ -65,7 +65,7 @@ pub use cluster::{InitialCluster, InitialMember, Resolve};
 pub use default_urls::PlainByDefault;
 pub use discovery::{Discovery, DiscoveryCluster};
 pub use error::{ConfigError, ConfigExit, OpenPeerPort};
-pub use members::{CLIENT_PORT, HostList, Machine, ThisMachine};
+pub use members::{CLIENT_PORT, HostList, Machine, StoredHost, ThisMachine};
 pub use offline::OfflineConfig;
 pub use skip_entry::SkipEntry;
 pub use table::{DEFAULT_CLUSTER_TOKEN, DEFAULT_NAME, DEFAULT_PEER_URL};
@@ -305,6 +305,7 @@ impl Config {
         let env = env.into_iter().map(|(key, value)| (key.into(), value.into()));
         let env: Vec<(OsString, OsString)> = env.collect();
         let file = values.config_file(&env);
+        let stored = StoredHost::from_env(&env);
         match &file {
             Some(path) => {
                 let text = read(path).map_err(|error| ConfigError::unreadable(path, &error))?;
@@ -328,7 +329,7 @@ impl Config {
                 accepts,
             })?;
         }
-        let members = members::fill(&mut values, machine)?;
+        let members = members::fill(&mut values, machine, stored.as_ref())?;
         default_urls::follow_certificates(&mut values)?;
         values.check_support()?;
         let mut config = Self::from_values(&values, members)?;
@@ -342,7 +343,7 @@ impl Config {
         self.initial_cluster.cluster_id(&self.initial_cluster_token)
     }
 
-    /// Whether `--quorate-members` lacks this machine, so that the member's name and URLs are only a guess.
+    /// Whether `--quorate-members` lacks this machine, so that the member's name and URLs are from its data, or a guess.
     pub fn is_unlisted(&self) -> bool {
         self.members.as_ref().is_some_and(|list| list.lacks_machine)
     }

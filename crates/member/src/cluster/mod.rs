@@ -8,7 +8,7 @@ pub(super) mod audited;
 pub(super) mod peer_port;
 pub(super) mod preferred_leader;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::identity::Identity;
@@ -39,8 +39,6 @@ pub struct Cluster {
     pub(super) reads: Arc<Reads>,
     pub(super) writes: Arc<Writes>,
     pub(super) audit: Arc<Auditor>,
-    /// See [`Cluster::keep_published`].
-    pub(super) kept: OnceLock<PublishMember>,
 }
 
 impl Cluster {
@@ -159,27 +157,14 @@ impl Cluster {
         }
     }
 
-    /// Makes [`Cluster::publish`] repeat the name and the client URLs that this member has last published, if it has,
-    /// because those in its options are only a guess. Waits until its state is current.
-    pub async fn keep_published(&self, worker: &Arc<Worker>) {
-        while self.reads.log_barrier(worker).await.is_err() {
-            tokio::time::sleep(PUBLISH_RETRY).await;
-        }
-        if let Some(published) = self.reads.state().await.members().get(&self.identity.member_id.0)
-        {
-            self.kept.get_or_init(|| published.clone());
-        }
-    }
-
     /// Publishes this member's name, client URLs and memory through the log, with retries until it succeeds or the
     /// member stops.
     pub async fn publish(&self, worker: &Arc<Worker>) {
         let client = Client::internal(worker);
-        let kept = self.kept.get();
         let announcement = PublishMember {
             member_id: self.identity.member_id.0,
-            name: kept.map_or(&self.options.name, |kept| &kept.name).clone(),
-            client_urls: kept.map_or(&self.options.client_urls, |kept| &kept.client_urls).clone(),
+            name: self.options.name.clone(),
+            client_urls: self.options.client_urls.clone(),
             memory_bytes: self.options.process_bytes_max.unwrap_or(0),
         };
         let mut attempt_timeout = PUBLISH_RETRY;
