@@ -154,13 +154,13 @@ impl WaitingApi {
         let mut dirs = std::iter::once(&self.data_dir).chain(&self.wal_dir);
         if let Some(data) = self.data_in_place().filter(|_| !self.is_forming.load(Relaxed)) {
             Some(data)
-        } else if let Some(path) = restores.iter().find(|path| path.exists()) {
-            Some(format!(
-                "it has a restore that has failed or is not complete, in {}",
-                path.display()
-            ))
         } else if let Some(path) = dirs.find_map(|dir| data_dir::find_set_aside(dir)) {
             Some(format!("it has data that was set aside, in {}", path.display()))
+        } else if let Some(path) = restores.iter().find(|path| path.exists()) {
+            Some(format!(
+                "it was reset, or has a restore that has failed or is not complete; see {}",
+                path.display()
+            ))
         } else if !self.is_listed {
             Some("its machine is missing from its own --quorate-members".to_owned())
         } else {

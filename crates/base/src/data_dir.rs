@@ -28,7 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use contents::{
-    Contents, find_set_aside, has_content, has_data, has_log, is_set_aside, log_entries, names_in,
+    Contents, find_set_aside, has_content, has_data, has_had_member, has_log, is_set_aside,
+    log_entries, names_in,
 };
 pub use error::DataDirError;
 use error::at;

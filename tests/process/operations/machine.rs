@@ -118,7 +118,6 @@ fn abandoned_restore_is_not_put_in_place() {
     machine.write("data/restore.new/restore/restore.json", "{}");
     backdate(&machine.path("data/restore.new/restore/restore.json"));
     machine.assert_fails("member reset", "over 12 hours ago");
-    // These settings would form an empty cluster without the mark.
     for has_changed in [true, false] {
         assert_eq!(machine.json("member reset --discard-restore")["changed"], has_changed);
         assert_eq!(machine.names("data"), ["old", "restore.part"]);
@@ -238,10 +237,40 @@ fn reset_moves_only_the_members_files() {
     machine.assert_fails("member reset --settings=empty --data-dir=data", "--wal-dir");
     let result = machine.json("member reset --data-dir=data");
     assert!(machine.root.path().join(first_path(&result["set_aside"])).join("member").exists());
-    assert_eq!(machine.names("data"), ["backup.key", "lost+found", "old"]);
+    assert_eq!(machine.names("data"), ["backup.key", "lost+found", "old", "restore.part"]);
     assert_eq!(machine.names("log"), ["lost+found", "old"]);
     assert_eq!(machine.json("member reset")["changed"], false);
-    assert_eq!(Machine::new("").json("member reset")["changed"], false);
+}
+
+/// Regression: both commands succeeded if the member had another data directory, and it kept its old data.
+#[test]
+fn directory_that_no_member_has_used_is_refused() {
+    let lines =
+        ["member reset", "member reset --discard-restore", "backup restore backup --prepare"];
+    let machine = Machine::new("");
+    for line in lines {
+        machine.assert_fails(line, "no member has used");
+    }
+    machine.assert_fails("backup restore backup --prepare --tiem=1", "unknown flag");
+    assert_eq!(machine.names(""), ["settings"]);
+
+    // A mistyped path, and one that is a level too high.
+    let machine = Machine::with_data("");
+    for line in lines {
+        for dir in ["dtaa", "."] {
+            machine.assert_fails(&format!("{line} --data-dir={dir}"), "no member has used");
+        }
+    }
+    assert_eq!(machine.names(""), ["data", "log", "settings"]);
+
+    // A restore is no sign of a member, but can be discarded.
+    for restore in ["restore", "restore.new/restore"] {
+        let machine = Machine::new("");
+        machine.write(&format!("data/{restore}/restore.json"), "{}");
+        machine.assert_fails("member reset", "no member has used");
+        assert_eq!(machine.json("member reset --discard-restore")["changed"], true);
+        machine.assert_fails("backup restore backup --prepare", "no member has used");
+    }
 }
 
 /// Regression: `reset` obeyed a line that systemd ignores, and so left the member's data in place.
@@ -249,7 +278,8 @@ fn reset_moves_only_the_members_files() {
 fn reset_reads_the_settings_that_the_member_gets() {
     let machine = Machine::with_data("export ETCD_DATA_DIR=/missing\nETCD_wal_dir=/missing");
     assert_eq!(machine.json("member reset")["changed"], true);
-    assert_eq!([machine.names("data"), machine.names("log")], [["old"], ["old"]]);
+    assert_eq!(machine.names("data"), ["old", "restore.part"]);
+    assert_eq!(machine.names("log"), ["old"]);
 
     let machine = Machine::with_data("");
     let root = machine.root.path().display();
@@ -259,7 +289,8 @@ fn reset_reads_the_settings_that_the_member_gets() {
     machine
         .write("settings", &format!("ETCD_DATA_DIR=/missing\nETCD_CONFIG_FILE={root}/etcd.conf"));
     assert_eq!(machine.json("member reset")["changed"], true);
-    assert_eq!([machine.names("data"), machine.names("log")], [["old"], ["old"]]);
+    assert_eq!(machine.names("data"), ["old", "restore.part"]);
+    assert_eq!(machine.names("log"), ["old"]);
 }
 
 #[test]
@@ -284,6 +315,7 @@ fn reset_recognises_damaged_data_and_that_of_etcd() {
         ("log/LOCK", false),
     ] {
         let machine = Machine::new("");
+        machine.write("data/member/LOCK", "");
         machine.write(path, "");
         assert_eq!(machine.json("member reset")["changed"], is_data, "{path}");
         assert_eq!(machine.path(path).exists(), !is_data, "{path}");
@@ -308,13 +340,15 @@ fn interrupted_reset_is_completed() {
     let steps = [
         ("log/IDENTITY", "log/old-1"),
         ("log/wal", "log/old-2"),
-        ("data/member", "data/old-1"),
+        ("data/member", "data/old-1/member"),
         ("data/restore.new/restore", "data/restore"),
     ];
     for done in 0..=steps.len() {
         let machine = Machine::with_data("");
         machine.write("data/restore.new/restore/restore.json", "{}");
-        fs::create_dir(machine.path("data/restore.part")).unwrap();
+        for dir in ["data/restore.part", "data/old-1"] {
+            fs::create_dir(machine.path(dir)).unwrap();
+        }
         for (from, to) in &steps[..done] {
             fs::rename(machine.path(from), machine.path(to)).unwrap();
         }
@@ -333,6 +367,23 @@ async fn reset_member_without_self_repair_waits() {
     assert_eq!(machine.json("member reset")["changed"], false);
     let all = [MemberAddresses::free("a"), MemberAddresses::free("b")];
     machine.launch(&all[0], &all, &[]).until_line("forms no empty cluster", DEADLINE).await;
+}
+
+#[tokio::test]
+async fn reset_single_member_forms_an_empty_cluster_only_if_asked() {
+    let all = [MemberAddresses::free("a")];
+    let machine = Machine::new("");
+    let mut server = machine.launch(&all[0], &all, &[]);
+    server.until_ready().await;
+    ctl(server.endpoint(), "put k saved");
+    server.kill().await;
+    machine.json("member reset");
+    server.restart();
+    server.until_line("waits for a running cluster, a restore or", DEADLINE).await;
+    machine.json("member init --data-dir=data");
+    server.until_ready().await;
+    assert_eq!(value(&server), "");
+    assert_eq!(machine.names("data"), ["member", "old"]);
 }
 
 #[test]

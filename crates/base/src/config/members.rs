@@ -189,7 +189,7 @@ pub(super) fn fill(
     values.set_default("listen-peer-urls", &peers.url(peer_address))?;
     values.set_default("advertise-client-urls", &clients.url(&own))?;
     values.set_default("initial-advertise-peer-urls", &peers.url(&own))?;
-    values.set_default("quorate-self-repair", &has_self_repair(values).to_string())?;
+    values.set_default("quorate-self-repair", "true")?;
     advertise_zookeeper(values, &own)?;
 
     let other_lists = ["initial-cluster", "discovery-srv", "discovery-endpoints"];
@@ -212,14 +212,6 @@ pub(super) fn fill(
         ));
     }
     Ok(Some(list))
-}
-
-/// The value of `--quorate-self-repair`, which is on by default with `--quorate-members`.
-pub(super) fn has_self_repair(values: &Values) -> bool {
-    if values.is_given("quorate-self-repair") {
-        return values.bool("quorate-self-repair");
-    }
-    values.is_explicit("quorate-members")
 }
 
 /// The default name of the member at `host`. Only its URLs need a final dot.

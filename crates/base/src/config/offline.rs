@@ -12,20 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::flags::{Values, env_name};
 use super::syntax::file;
-use super::{
-    ClusterState, ConfigError, DEFAULT_NAME, InitialCluster, default_urls, directory, members,
-    table, url,
-};
-
-/// Without any of these flags, a member without data is a new cluster of one.
-const CLUSTER_FLAGS: [&str; 6] = [
-    "quorate-members",
-    "quorate-self-repair",
-    "initial-cluster",
-    "initial-cluster-state",
-    "discovery-srv",
-    "discovery-endpoints",
-];
+use super::{ConfigError, DEFAULT_NAME, InitialCluster, default_urls, directory, table, url};
 
 /// The settings of a member that is not being started.
 #[derive(Debug, Clone, Default)]
@@ -133,19 +120,6 @@ impl OfflineConfig {
     pub fn has_host_list(&self) -> bool {
         self.given("quorate-members").is_some()
     }
-
-    /// Whether any setting says how the member gets a cluster.
-    pub fn describes_cluster(&self) -> bool {
-        CLUSTER_FLAGS.iter().any(|flag| self.given(flag).is_some())
-    }
-
-    /// Whether a majority of members with these settings and without data would form an empty cluster unasked.
-    pub fn forms_cluster_unasked(&self) -> bool {
-        let state = ClusterState::from_flag(&self.values.text("initial-cluster-state"));
-        self.members().is_some()
-            && !members::has_self_repair(&self.values)
-            && state == ClusterState::New
-    }
 }
 
 #[cfg(test)]
@@ -199,24 +173,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_list_without_self_repair_forms_a_cluster_unasked() {
-        let list = "ETCD_INITIAL_CLUSTER=a=http://a.invalid:1,b=http://b.invalid:1";
-        let hosts = "ETCD_QUORATE_MEMBERS=a.invalid,b.invalid";
-        for (members, more, is_list, is_unasked) in [
-            ("", "", false, false),
-            ("ETCD_INITIAL_CLUSTER=a=http://a:1,a=http://a:2", "", false, false),
-            ("ETCD_INITIAL_CLUSTER=a=http://a:1,b=b:1", "", true, true),
-            (list, "", true, true),
-            (list, "ETCD_QUORATE_SELF_REPAIR=maybe", true, true),
-            (list, "ETCD_QUORATE_SELF_REPAIR=1", true, false),
-            (list, "ETCD_INITIAL_CLUSTER_STATE=existing", true, false),
-            (hosts, "", true, false),
-            (hosts, "ETCD_QUORATE_SELF_REPAIR=false", true, true),
+    fn only_several_members_or_hosts_are_a_list() {
+        for (line, is_list) in [
+            ("", false),
+            ("ETCD_INITIAL_CLUSTER=a=http://a:1,a=http://a:2", false),
+            ("ETCD_INITIAL_CLUSTER=a=http://a:1,b=b:1", true),
+            ("ETCD_INITIAL_CLUSTER=a=http://a.invalid:1,b=http://b.invalid:1", true),
+            ("ETCD_QUORATE_MEMBERS=a.invalid,b.invalid", true),
         ] {
-            let config = parse(&format!("{members} {more}"));
-            assert_eq!(config.members().is_some(), is_list, "{members} {more}");
-            assert_eq!(config.forms_cluster_unasked(), is_unasked, "{members} {more}");
-            assert_eq!(config.describes_cluster(), !members.is_empty(), "{members} {more}");
+            assert_eq!(parse(line).members().is_some(), is_list, "{line}");
         }
     }
 }

@@ -101,6 +101,14 @@ pub fn find_set_aside(dir: &Path) -> Option<PathBuf> {
     entries(dir).find(|path| path.file_name().is_some_and(is_set_aside))
 }
 
+/// Whether a member has used `data_dir` or waited in it, even if its files have been set aside since.
+pub fn has_had_member(data_dir: &Path) -> io::Result<bool> {
+    let has_member = |dir: &Path| dir.join(MEMBER).symlink_metadata().is_ok();
+    let names = names_in(data_dir)?;
+    let mut set_aside = names.iter().filter(|name| is_set_aside(name));
+    Ok(has_member(data_dir) || set_aside.any(|name| has_member(&data_dir.join(name))))
+}
+
 /// Whether `path` exists, and is not known to be an empty directory.
 pub fn has_content(path: &Path) -> bool {
     fs::read_dir(path).map_or_else(|_| path.exists(), |mut entries| entries.next().is_some())

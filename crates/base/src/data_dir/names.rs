@@ -70,7 +70,8 @@ pub const RESTORE: &str = "restore";
 /// The member and the cluster that [`RESTORE`] is for.
 pub const RESTORE_OPTIONS: &str = "restore.json";
 
-/// The directory of a restore that is running or has failed. While it exists, the member forms no empty cluster.
+/// The directory of a restore that is running or has failed. A reset leaves it, too. While it exists, the member forms
+/// no empty cluster.
 pub const UNFINISHED_RESTORE: &str = "restore.part";
 
 /// The directory of `backup restore --prepare`. It is laid out like a data directory, but no member reads it.

@@ -11,7 +11,7 @@ use quorate_base::config::OfflineConfig;
 use quorate_base::data_dir::names::{MEMBER, PREPARED_RESTORE};
 use quorate_base::data_dir::{has_data, log_entries};
 
-use super::machine::settings::{MachineArgs, Settings};
+use super::machine::settings::{MachineArgs, Settings, check_used};
 use super::snapshot::RestoreOptions;
 use super::target;
 use crate::error::Error;
@@ -46,7 +46,9 @@ impl DestinationArgs {
         };
         if self.prepare {
             let settings = machine.load()?;
-            let dir = settings.data_dir()?.join(PREPARED_RESTORE);
+            let data_dir = settings.data_dir()?;
+            check_used(&data_dir)?;
+            let dir = data_dir.join(PREPARED_RESTORE);
             target::mark_again(&dir)?;
             options.machine_dir = Some(dir);
             if options.members_from_settings {

@@ -8,6 +8,7 @@
 //! [`Unmarked`].
 
 use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::data_dir::names::{
     FIXTURES, INIT, LOCK, MEMBER, PREPARED_RESTORE, RESTORE, UNFINISHED_RESTORE,
 };
-use quorate_base::data_dir::{DataDirError, find_set_aside, has_data, is_set_aside};
+use quorate_base::data_dir::{find_set_aside, has_data, is_set_aside};
 use rustix::process::geteuid;
 
 use crate::error::{Error, at};
@@ -72,10 +73,13 @@ pub(crate) fn mark_again(prepared: &Path) -> Result<(), Error> {
     mark(prepared)
 }
 
-/// Adds what `chown` needs to an error of the file system.
-fn unusable(data_dir: &Path, error: &Error) -> io::Error {
-    let source = io::Error::other(error.to_string());
-    io::Error::other(DataDirError::Io { path: data_dir.to_owned(), source })
+/// Adds the remedy to an `error` in `data_dir`. Changing the owner of a member's directory would lock the member out.
+pub(super) fn unusable(data_dir: &Path, error: &dyn Display) -> Error {
+    Error::Hinted {
+        text: format!("cannot use {} ({error})", data_dir.display()),
+        hint: "If it is a member's data directory, run this as root or as the member's user, for example with sudo."
+            .to_owned(),
+    }
 }
 
 /// The last value of `flag` in `arguments` that could not be parsed, unless it is empty.

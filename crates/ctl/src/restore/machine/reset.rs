@@ -4,7 +4,7 @@
 //!
 //! **Invariant:** wherever the command is killed, it can be repeated, and a member that starts instead finds its old data,
 //! damage, or the mark of an unfinished restore. So the mark comes first, `member` moves after the log, and the restore
-//! moves last.
+//! moves last. The mark stays unless a restore is in place, so that the member forms no empty cluster.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -13,20 +13,21 @@ use std::time::{Duration, SystemTime};
 use std::{fs, iter};
 
 use clap::Args;
-use quorate_base::data_dir::Contents;
 use quorate_base::data_dir::names::{
     ETCD_ARCHIVE, FIXTURES, INIT, MEMBER, PREPARED_RESTORE, RESTORE, RESTORE_OPTIONS, TAKEOVER,
     UNFINISHED_RESTORE,
 };
+use quorate_base::data_dir::{Contents, find_set_aside, log_entries};
 use serde_json::json;
 
 use super::directory::{Directory, if_exists};
 use super::files::{Files, old_name};
-use super::settings::MachineArgs;
+use super::settings::{MachineArgs, check_used};
 use crate::calendar;
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::print::Format;
+use crate::restore::target;
 
 /// An older prepared restore was probably abandoned, and must not replace the cluster's data at an unrelated reset.
 const PREPARED_LIFETIME: Duration = Duration::from_secs(12 * 3600);
@@ -50,8 +51,12 @@ struct Plan {
     log: Vec<OsString>,
     /// When the restore that takes the place of the data was prepared.
     prepared_at: Option<String>,
-    /// Whether the member is left with the mark of an unfinished restore, because its settings would not make it wait.
-    leaves_mark: bool,
+}
+
+impl Plan {
+    fn changes_nothing(&self) -> bool {
+        self.data.is_empty() && self.log.is_empty() && self.prepared_at.is_none()
+    }
 }
 
 /// Runs `member reset`.
@@ -59,11 +64,19 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
     let is_json = Format::parse(&flags.write_out)?.is_json()?;
     let settings = args.machine.load()?;
     let data_dir = settings.data_dir()?;
+    // A separate log may have outlived the data directory, and a restore can be discarded before any member has started.
+    let has_log = settings.wal_dir()?.is_some_and(|dir| {
+        log_entries(&dir).is_ok_and(|names| !names.is_empty()) || find_set_aside(&dir).is_some()
+    });
+    let restores = [RESTORE, UNFINISHED_RESTORE, PREPARED_RESTORE];
+    let discards = args.discard_restore && restores.iter().any(|it| data_dir.join(it).exists());
+    if !has_log && !discards {
+        check_used(&data_dir)?;
+    }
     let files = Files::lock(&settings)?;
-    let mut plan = plan(&files, &data_dir, args.discard_restore)?;
-    plan.leaves_mark = !plan.data.is_empty() && settings.config.forms_cluster_unasked();
-    if plan.leaves_mark {
-        plan.data.retain(|name| name != UNFINISHED_RESTORE);
+    let plan = plan(&files, &data_dir, args.discard_restore)?;
+    if files.data.is_none() && !plan.changes_nothing() {
+        target::mark(&data_dir)?;
     }
     let set_aside = execute(&plan, &files)?;
 
@@ -71,7 +84,7 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
     let dir = data_dir.display();
     if is_json {
         let result = json!({
-            "changed": !set_aside.is_empty() || plan.prepared_at.is_some(),
+            "changed": !plan.changes_nothing(),
             "data_dir": dir.to_string(),
             "set_aside": Vec::from_iter(set_aside.iter().map(|path| path.display().to_string())),
             "restore_in_place": has_restore,
@@ -87,18 +100,12 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
             out,
             "A restore is in place in {dir}, and stays; --discard-restore sets it aside"
         )?,
-        None if plan.leaves_mark => writeln!(
+        None if data_dir.join(UNFINISHED_RESTORE).exists() => writeln!(
             out,
-            "The member forms no empty cluster, unless you run: quoratectl member init --data-dir={dir}"
+            "The member will wait for a running cluster or a restore. It forms no empty cluster, unless you run: \
+             quoratectl member init --data-dir={dir}"
         )?,
-        None if set_aside.is_empty() => writeln!(out, "There is no data in {dir}")?,
-        None if !settings.config.describes_cluster() => {
-            writeln!(
-                out,
-                "Its settings describe no cluster, so its next start begins an empty one"
-            )?;
-        }
-        None => {}
+        None => writeln!(out, "There is no data in {dir}")?,
     }
     Ok(())
 }
@@ -144,7 +151,6 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
         (ETCD_ARCHIVE, has_data && has(&format!("{ETCD_ARCHIVE}/{MEMBER}"))),
         (FIXTURES, has_data),
         (MEMBER, has_data),
-        (UNFINISHED_RESTORE, discards_restore),
     ];
     let entries = entries.into_iter().filter(|(name, is_moved)| *is_moved && has(name));
     plan.data = entries.map(|(name, _)| name.into()).collect();
@@ -154,7 +160,7 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
 /// Returns the directories with the old data.
 fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
     if let Some(data) = &files.data
-        && (plan.prepared_at.is_some() || plan.leaves_mark)
+        && !plan.changes_nothing()
     {
         data.create_child(UNFINISHED_RESTORE)?;
         // Withdraw an earlier `member init`, which would override the mark.

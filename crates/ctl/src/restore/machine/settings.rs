@@ -12,9 +12,11 @@ use std::{fs, io};
 
 use clap::Args;
 use quorate_base::config::OfflineConfig;
+use quorate_base::data_dir::has_had_member;
 use quorate_etcd_files::text;
 
 use crate::error::Error;
+use crate::restore::target::unusable;
 use crate::{flags, local};
 
 /// The `EnvironmentFile` of the package's service.
@@ -129,6 +131,21 @@ impl Settings {
             )));
         }
         Ok(Some(path))
+    }
+}
+
+/// Fails unless a member has used `data_dir` or waited in it. The settings that were read may differ from those that the
+/// member gets, for example through a drop-in of its unit.
+pub(crate) fn check_used(data_dir: &Path) -> Result<(), Error> {
+    match has_had_member(data_dir) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Error::Hinted {
+            text: format!("no member has used {}", data_dir.display()),
+            hint: "Nothing was changed. Pass the `data_dir` that the member logs at its start as --data-dir. A machine \
+                   whose member has never started needs neither a reset nor --prepare."
+                .to_owned(),
+        }),
+        Err(error) => Err(unusable(data_dir, &error)),
     }
 }
 
