@@ -1,8 +1,8 @@
 //! What a member serves on its client ports while it waits for a cluster: its probes, and the calls with which
 //! `quoratectl` forms a cluster or adds it to one. All other requests are refused with the reason for the wait.
 //!
-//! The member has no users yet. So with TLS, only the certificate of `root` may tell it anything. No web page may, with or
-//! without TLS: browsers send an `Origin` with every POST.
+//! The member has no users yet. So if certificates name users, only that of `root` may tell it anything. No web page may,
+//! with or without TLS: browsers send an `Origin` with every POST.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ pub(crate) struct WaitingApi {
     is_listed: bool,
     /// Whether `--initial-cluster-state` is `existing`.
     only_joins: bool,
-    has_tls: bool,
+    /// Whether clients are identified by their certificates.
+    needs_root: bool,
     /// See [`WaitingApi::set_forming`].
     is_forming: AtomicBool,
 }
@@ -66,7 +67,8 @@ impl WaitingApi {
             wal_dir: config.wal_dir.clone(),
             is_listed: !config.is_unlisted(),
             only_joins: config.initial_cluster_state == ClusterState::Existing,
-            has_tls: config.listen_client_urls.iter().any(Url::is_secure),
+            needs_root: config.listen_client_urls.iter().any(Url::is_secure)
+                && config.tls.clients.client_cert_auth,
             is_forming: AtomicBool::new(false),
         }
     }
@@ -120,9 +122,8 @@ impl WaitingApi {
     fn authorize(&self, user: Option<&CommonName>, is_from_page: bool) -> Result<(), Status> {
         let refusal = if is_from_page {
             "web pages may not call this method"
-        } else if self.has_tls && user.is_none_or(|CommonName(name)| &**name != "root") {
-            "a waiting member with TLS takes this call only with the client certificate of root. If it verifies no \
-             client certificates, run `quoratectl member init --data-dir=DIR` on each machine instead"
+        } else if self.needs_root && user.is_none_or(|CommonName(name)| &**name != "root") {
+            "a waiting member with --client-cert-auth takes this call only with the client certificate of root"
         } else {
             return Ok(());
         };

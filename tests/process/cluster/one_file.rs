@@ -15,6 +15,7 @@ use quorate_proto::quorate::operate::{
     DescribeRequest, GuardedChangeRequest, InitRequest, RosterRequest,
 };
 use serde_json::{Value, json};
+use support::certificates::Authority;
 use support::client::{channel, http_get, http_request};
 use support::ctl::{command_line, ctl, stdout, try_ctl};
 use support::load::{Clients, Load};
@@ -257,6 +258,29 @@ async fn init_with_tls_needs_the_certificate_of_root() {
     };
     assert!(init("ann").unwrap_err().contains("certificate of root"));
     init("root").unwrap();
+}
+
+/// Regression: the member advised a command that it refused from everybody.
+#[tokio::test]
+async fn init_needs_no_certificate_where_none_names_a_user() {
+    let authority = Authority::new();
+    authority.issue("member");
+    for (server, client) in
+        [("", ""), ("--trusted-ca-file=@ca.pem", "--cert=@member.crt --key=@member.key")]
+    {
+        let mut addresses = MemberAddresses::free("m1");
+        addresses.client_url = addresses.client_url.replace("http:", "https:");
+        let flags = authority.flags(&format!(
+            "--quorate-self-repair --cert-file=@member.crt --key-file=@member.key {server}"
+        ));
+        let flags = Vec::from_iter(flags.iter().map(String::as_str));
+        let all = [addresses];
+        let mut member = Server::spawn(&program_under_test(), &all[0], &all, &flags);
+        member.until_line(WAITS, TIMEOUT).await;
+        let tls = authority.flags(&format!("--cacert=@ca.pem {client}"));
+        stdout(command_line(&all[0].client_url, "member init").args(tls));
+        member.until_ready().await;
+    }
 }
 
 /// etcd's client spreads its calls over all endpoints that accept them, and does not repeat a refused write.
