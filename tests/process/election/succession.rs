@@ -167,3 +167,23 @@ fn permission_for_the_prefix_is_enough_and_others_are_refused() {
         "{error}"
     );
 }
+
+/// Regression: a user without any permission could stop the elected program.
+#[test]
+#[ignore = "slow"]
+fn holder_replaces_a_revoked_term_lease() {
+    let (_server, contest) = Contest::alone();
+    let mut holder = contest.elect("a", 6, POLITE);
+    let term = contest.term(0);
+    let term_lease = || contest.leases().into_iter().find(|lease| lease == "41b951de2944e369");
+    let _successor = contest.elect("b", LONG_TTL, POLITE);
+    contest.queue_of(2);
+    for _ in 0..2 {
+        contest.revoke(&term_lease().unwrap());
+        block_until("the term lease is back", term_lease);
+        assert!(!holder.has_exited() && contest.terms().len() == 1);
+    }
+    kill_process(term.program, Signal::USR1).unwrap();
+    assert_eq!(holder.exit().0, Some(0));
+    assert_eq!(contest.term(1).candidate, "b");
+}

@@ -346,11 +346,15 @@ impl Campaign {
         join(hold, tidy).await;
     }
 
-    /// Renews both leases. The TTL in the result is not positive if either lease or the key is gone.
+    /// Renews both leases. The TTL in the result is not positive if the key or its lease is gone.
     async fn renew(&self, session: Session, term: &Term) -> Result<LeaseKeepAliveResponse, Error> {
         let renew = |id| lease::renew_at(&self.queue.client, session.clone(), id);
         let (mut own, of_term) =
             try_join(renew(term.ticket.lease), renew(self.queue.term_lease)).await?;
+        if own.ttl > 0 && of_term.ttl <= 0 {
+            let is_held = self.replace_term_lease(&term.ticket, lease::duration(own.ttl)).await?;
+            return Ok(LeaseKeepAliveResponse { ttl: if is_held { own.ttl } else { 0 }, ..own });
+        }
         own.ttl = own.ttl.min(of_term.ttl - lease::seconds(TERM_MARGIN));
         // Read the key only after both renewals, and extend the deadline only if the key still exists. A successor
         // assumes that the deadline is never extended once the key is gone. The read also detects a deposed etcd leader
@@ -359,6 +363,20 @@ impl Campaign {
             own.ttl = 0;
         }
         Ok(own)
+    }
+
+    /// Grants the term lease again. Every user may revoke it, because it has no key, but no successor can begin while the
+    /// holder's key exists. Returns false if that key is gone.
+    async fn replace_term_lease(&self, ticket: &Ticket, ttl: Duration) -> Result<bool, Error> {
+        let Queue { client, term_lease, .. } = &self.queue;
+        if self.queue.find(ticket).await?.is_none() {
+            return Ok(false);
+        }
+        lease::grant_as(client, *term_lease, lease::seconds(ttl + TERM_MARGIN)).await?;
+        // A candidate that has found no term lease assumes that the holder's deadline is final.
+        let is_held = self.queue.post_began(ticket, ttl).await?.is_some();
+        self.queue.remove_notice(ticket).await?;
+        Ok(is_held)
     }
 
     /// Records the loss when the key is deleted, or has vanished in a restore from a backup.
