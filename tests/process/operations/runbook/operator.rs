@@ -263,10 +263,11 @@ impl Operator {
         serving
     }
 
-    /// Stops the services of a machine that has left, and sets its data aside.
+    /// Stops the services of a machine that has left, and sets its data aside, if it has any.
     pub(super) fn retire(&self, machine: u8) {
         let disable = "systemctl disable --now quorate; systemctl disable --now quorate-backup";
-        self.lab.on(machine, &format!("{disable}; quoratectl member reset"));
+        let reset = format!("[ ! -d {DATA}/member ] || quoratectl member reset");
+        self.lab.on(machine, &format!("{disable}; {reset}"));
     }
 
     /// Starts a member with the package's settings, as its installation suggests.
