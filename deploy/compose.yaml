@@ -14,7 +14,7 @@
 name: quorate
 
 x-member: &member
-  image: quorate:0.9.0
+  image: &image quorate:0.9.0
   restart: unless-stopped
   # A leader transfers leadership before it exits.
   stop_grace_period: 60s
@@ -31,6 +31,8 @@ x-cluster: &cluster
   ETCD_INITIAL_CLUSTER: quorate-1=http://quorate-1:2380,quorate-2=http://quorate-2:2380,quorate-3=http://quorate-3:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
   ETCD_AUTO_COMPACTION_RETENTION: 1h
+  # A member with an empty volume rejoins the others. Only the service `init` forms a cluster.
+  ETCD_QUORATE_SELF_REPAIR: "true"
   # The peer port checks no certificates. It is not published, so only the containers of this project reach it.
   ETCD_QUORATE_TRUSTED_NETWORK: "true"
 
@@ -62,6 +64,21 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://quorate-3:2380
     ports: ["127.0.0.1:32379:2379"]
     volumes: ["data-3:/var/lib/quorate"]
+  # Forms the cluster if all three members respond and none has data, and then exits.
+  init:
+    image: *image
+    entrypoint:
+      - quoratectl
+      - --endpoints=quorate-1:2379,quorate-2:2379,quorate-3:2379
+      - --command-timeout=60s
+      - member
+      - init
+    depends_on: [quorate-1, quorate-2, quorate-3]
+  # Never runs. Without it, `up --wait` would report the exit of `init` as a failure.
+  formed:
+    image: *image
+    deploy: {replicas: 0}
+    depends_on: {init: {condition: service_completed_successfully}}
 
 volumes:
   data-1:

@@ -9,6 +9,11 @@
 #      kubectl create secret generic quorate-server --from-file=certs/quorate-server
 #      kubectl create secret generic quorate-client --from-file=certs/quorate-client
 #
+# Once the pods of a new cluster are running, let them form it. Do not automate this: after a loss of volumes, it would
+# start an empty cluster.
+#
+#      for N in 0 1 2; do kubectl exec quorate-$N -- quoratectl member init --data-dir=/var/lib/quorate/data; done
+#
 # Clients use https://quorate-client:2379. Members notice renewed certificates by themselves.
 #
 # To serve Redis, ZooKeeper or DynamoDB clients too, uncomment the port of that API in the service quorate-client, and
@@ -110,6 +115,7 @@ spec:
             - --peer-skip-client-san-verification=true
             - --peer-cert-allowed-hostname=quorate-0.quorate
             - --auto-compaction-retention=1h
+            - --quorate-self-repair
             # - --quorate-redis-urls=rediss://0.0.0.0:6379
             # - --quorate-zookeeper-urls=zookeepers://0.0.0.0:2281
             # - --quorate-dynamodb-urls=https://0.0.0.0:8000

@@ -2,7 +2,7 @@
 # Builds the image, and runs the manual's commands for it under a real container runtime.
 #
 #   tests/containers/run.sh docker PROGRAMS [PART...]       README's `docker run`, and Compose
-#   tests/containers/run.sh kubernetes PROGRAMS [PART...]   the Helm sections of docs/kubernetes.md
+#   tests/containers/run.sh kubernetes PROGRAMS [PART...]   the chart and the manifests of docs/kubernetes.md
 #
 #   PROGRAMS   the directory with quorate and quoratectl
 #   PART       runs only the tests of test_docker.py or test_kubernetes.py whose names contain it, such as lost_node

@@ -62,6 +62,16 @@ class Docker(unittest.TestCase):
         self.start_compose(up)
         self.assertEqual(shell("quoratectl get a"), "a\n2\n")
 
+    def test_compose_forms_no_second_cluster_from_empty_volumes(self) -> None:
+        self.start_compose(f"{COMPOSE} up --wait")
+        shell(f"quoratectl put a 1; {COMPOSE} down; docker volume rm quorate_data-1")
+        shell(f"{COMPOSE} up --wait")
+        self.assertEqual(shell("quoratectl get a"), "a\n1\n")
+
+        shell(f"{COMPOSE} down; docker volume rm quorate_data-1 quorate_data-2; {COMPOSE} up -d")
+        until("init refuses", lambda: "no cluster was formed" in shell(f"{COMPOSE} logs init"))
+        self.assertIn("has no data, and waits", shell("quoratectl endpoint status 2>&1 || true"))
+
     def test_compose_publishes_all_apis(self) -> None:
         (up,) = header_commands("compose-apis.yaml")
         self.start_compose(up)

@@ -1,4 +1,4 @@
-"""Follows the Helm sections of docs/kubernetes.md as written. run.sh starts it beside a real Kubernetes.
+"""Follows docs/kubernetes.md as written, except for kubeadm. run.sh starts it beside a real Kubernetes.
 
 The tests that derive from `ThreeMembers` share a release if they share their values, but each of them also runs alone.
 """
@@ -451,6 +451,41 @@ class OtherReleases(Case):
         shell("kubectl label namespace default --overwrite pod-security.kubernetes.io/warn=restricted")
         for name in ("quorate", "backup", "restore"):
             shell(f"kubectl create --dry-run=server --warnings-as-errors -f deploy/kubernetes/{name}.yaml")
+
+
+class PlainManifests(Case):
+    def test_manifest_survives_lost_volumes_and_is_restored(self) -> None:
+        section = "Restore a backup, or survive a lost majority"
+        stop = block(PAGE, section, "--replicas=0")
+        definitions = block(PAGE, "Plain manifests", "ctl()").removesuffix("ctl member list\n")
+
+        def run(script: str) -> str:
+            return shell(definitions + script)
+
+        def assert_serves(value: str) -> None:
+            await_rollout()
+            for pod in MEMBERS:
+                self.assertEqual(run(f"POD={pod} ctl get a --print-value-only").strip(), value)
+
+        self.addCleanup(shell, "cd deploy/kubernetes; kubectl delete -f quorate.yaml -f backup.yaml")
+        follow_notes(shell("quoratectl cert init --kubernetes=default"), "kubectl")
+        shell("kubectl apply -f deploy/kubernetes/backup.yaml")
+        await_running(*MEMBERS)
+        shell(block(PAGE, "Helm", "member init"))
+        run("ctl put a saved; kubectl create job save --from=cronjob/quorate-backup")
+        shell(f"kubectl wait --for=condition=complete --timeout={TIMEOUT_SECONDS}s job/save")
+        saved = re.findall(r"snapshot-(\d{4})(..)(..)T(..)(..)(..)Z", shell("kubectl logs job/save"))[0]
+        run("ctl put a later; kubectl delete job save")
+
+        shell(f"{stop}kubectl delete pvc data-quorate-0 data-quorate-1; kubectl scale statefulset quorate --replicas=2")
+        until("the empty members wait", lambda: shell("kubectl logs quorate-1").count("has no data, and waits") >= 2)
+        shell(stop + block(PAGE, section, "FORCE_NEW_CLUSTER"))
+        run(block(PAGE, section, "member add"))
+        assert_serves("later")
+
+        moment = "{}-{}-{}T{}:{}:{}Z".format(*saved)
+        shell(stop + block(PAGE, section, "restore.yaml").replace("2026-12-21T18:16:13Z", moment))
+        assert_serves("saved")
 
 
 class Bucket(Case):

@@ -26,7 +26,7 @@ fn manifests_are_valid_and_use_existing_flags() {
     let filled = names.iter().fold(manifest, |text, (name, value)| text.replace(name, value));
     let arguments = list(&filled, "args:");
     assert!(arguments.len() > 10, "{arguments:?}");
-    parse(&arguments, &[]);
+    assert!(parse(&arguments, &[]).self_repair, "or empty volumes could form a second cluster");
     if has("kubectl") {
         let folder = tempfile::tempdir().unwrap();
         let names =

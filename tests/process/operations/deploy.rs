@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `PROMTOOL` | Prometheus's rule checker, if it is not in `PATH` |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -20,11 +20,13 @@ use sha2::{Digest, Sha256};
 use support::certificates::Authority;
 use support::client::{channel, get, http_get, kv, maintenance, put};
 use support::cluster::Cluster;
+use support::ctl::{ctl, try_ctl};
 use support::deploy::{deploy, has, list, text, variables};
 use support::ports::free_port;
 use support::program::{output, quoratectl};
 use support::server::{Launch, MemberAddresses, SMALL_SEGMENTS, Server, program_under_test};
 use support::skip::skip;
+use support::wait::until_true;
 
 use super::manual::blocks;
 
@@ -276,41 +278,55 @@ impl Drop for Processes {
 
 /// Runs the services of the compose file as processes that reach each other over the loopback interface.
 #[tokio::test]
-async fn the_members_of_the_compose_file_form_a_cluster() {
-    let services = variables(&text("compose.yaml"));
+async fn compose_forms_one_cluster_and_no_second_one_from_empty_volumes() {
+    let compose = text("compose.yaml");
+    let services = variables(&compose);
     assert_eq!(services.len(), 3);
-    let all_addresses: BTreeMap<&str, MemberAddresses> =
-        services.keys().map(|name| (name.as_str(), MemberAddresses::free(name))).collect();
+    assert_eq!(compose.matches("ports: [\"127.0.0.1:").count(), services.len());
+    let all = Vec::from_iter(services.keys().map(|name| MemberAddresses::free(name)));
+    let localize = |text: &str| {
+        all.iter().fold(text.to_owned(), |text, member| {
+            let address = |url: &str| url.replace("http://", "");
+            text.replace(&format!("{}:2379", member.name), &address(&member.client_url))
+                .replace(&format!("{}:2380", member.name), &address(&member.peer_url))
+        })
+    };
     let scratch = tempfile::tempdir().unwrap();
-    let mut members = Processes(Vec::new());
-    for (name, variables) in &services {
-        let folder = scratch.path().join(name);
-        fs::create_dir(&folder).unwrap();
+    let start = |member: &MemberAddresses| {
+        let volume = scratch.path().join(&member.name);
+        fs::create_dir_all(&volume).unwrap();
         let mut command = Command::new(program_under_test());
-        command.env_clear().envs([SMALL_SEGMENTS]).current_dir(&folder).stderr(Stdio::null());
-        for (variable, value) in variables {
-            let mut value = value.clone();
-            for (name, addresses) in &all_addresses {
-                value = value.replace(&format!("http://{name}:2379"), &addresses.client_url);
-                value = value.replace(&format!("http://{name}:2380"), &addresses.peer_url);
-            }
-            let own = &all_addresses[name.as_str()];
-            value = value.replace("http://0.0.0.0:2379", &own.client_url);
-            value = value.replace("http://0.0.0.0:2380", &own.peer_url);
-            command.env(variable, value);
+        command.env_clear().envs([SMALL_SEGMENTS]).current_dir(&volume).stderr(Stdio::null());
+        for (variable, value) in &services[&member.name] {
+            command.env(variable, localize(&value.replace("0.0.0.0", &member.name)));
         }
-        members.0.push(command.spawn().unwrap());
+        command.spawn().unwrap()
+    };
+    let init = |flags: &[&str]| {
+        let words = list(&compose, "entrypoint:").into_iter().skip(1).map(&localize);
+        let output = Command::new(quoratectl()).args(words).args(flags).output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+    };
+    let members = Processes(all.iter().map(&start).collect());
+    for member in &all {
+        assert_eq!(init(&[]), None);
+        ctl(&member.client_url, "put a 1");
+        super::demo::assert_closed_to_web_pages(&member.client_url);
     }
-    for (number, addresses) in all_addresses.values().enumerate() {
-        let deadline = clock::now() + TIMEOUT;
-        let mut kv = kv(channel(&addresses.client_url, TIMEOUT));
-        while let Err(error) = kv.put(put("a", number.to_string())).await {
-            assert!(clock::now() < deadline, "{}: {error}", addresses.name);
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        super::demo::assert_closed_to_web_pages(&addresses.client_url);
+
+    drop(members);
+    for member in &all[..2] {
+        fs::remove_dir_all(scratch.path().join(&member.name)).unwrap();
     }
-    assert_eq!(text("compose.yaml").matches("ports: [\"127.0.0.1:").count(), services.len());
+    let mut members = Processes(all[..2].iter().map(&start).collect());
+    for member in &all[..2] {
+        let status = || try_ctl(&member.client_url, "endpoint status --command-timeout=2s");
+        let waits = async || status().is_err_and(|error| error.contains("has no data, and waits"));
+        until_true("the empty member waits", waits).await;
+    }
+    assert!(init(&["--command-timeout=1s"]).unwrap().contains("does not respond"));
+    members.0.push(start(&all[2]));
+    assert!(init(&["--command-timeout=3s"]).unwrap().contains("no cluster was formed"));
 }
 
 #[test]

@@ -540,6 +540,12 @@ fn next_steps(args: &InitArgs, out: &mut dyn Write) -> Result<(), Error> {
             writeln!(out, "  {kubectl} {create}{update}")?;
         }
         writeln!(out, "  {kubectl} apply -f deploy/kubernetes/quorate.yaml")?;
+        if !args.renew {
+            writeln!(
+                out,
+                "\nA new cluster then needs `member init`; see the header of that file."
+            )?;
+        }
         return Ok(());
     }
     if !args.names_only_clients() {
