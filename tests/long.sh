@@ -10,7 +10,7 @@
 #               three minutes of the lifecycle, and a rolling upgrade from the last release
 #   slow        the slow tests, which `cargo test` leaves out
 #   sim         2,000 fresh seeds of the simulation, each with and without a fork (QUORATE_SIM_SEEDS=A..B: these)
-#   model       the model check of early commits, and its planted bugs
+#   model       the model checks of early commits and forks, and their planted bugs
 #   faults      kills, power loss, replaced machines, volumes of copies, elections of programs, turns and failpoints,
 #               many rounds of each
 #   lifecycle   elections, configuration and backups keep working through an hour of the runbook's procedures

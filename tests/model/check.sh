@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Checks the model of early commits with Spin, which it installs. See "The model check" in docs/testing.md.
+# Checks the models of early commits and of forks with Spin, which it installs. See "The model check" in
+# docs/testing.md.
 #
 #   tests/model/check.sh                          all checks
 #   tests/model/check.sh CONFIGURATION [VARIANT]  one search; prints its counterexample, and fails if there is one
 #
-# These properties must hold in every state, while messages are delayed or lost and elections happen at any moment:
+# In early_commit.pml, these properties must hold in every state, while messages are delayed or lost and elections
+# happen at any moment:
 #
 #   durable            any member that could win an election has every entry that a client may have seen
 #   fresh_read         each kind of read round returns an index that covers those entries
@@ -17,8 +19,19 @@
 # competing changes by two leaders.
 #
 # The model omits snapshots, feature levels, forgotten votes, clock drift, a new leader's limit on its clock, changes
-# that affect only learners, and renewals that are answered before they are applied. The last three variants below show
-# known limits of early commits and leases.
+# that affect only learners, and renewals that are answered before they are applied.
+#
+# In forks.pml, one of three voters gets its volume from a copy of the cluster. These properties must hold:
+#
+#   durable              any member that could win an election has every entry that the real side has committed
+#   one_history          a member follows only a leader that has the entries which that member has committed
+#   electable            the two real voters could elect a leader; before the swap, any two could
+#   no_winner_refused    among real members, the rule refuses no vote that Raft would grant
+#   only_copy_diverges   no real member is declared diverged
+#   copy_diverges        the copy is, by any leader that has committed an entry of its term
+#
+# That model omits membership changes, reads, snapshots, the copy of an idle cluster, and commit indexes that a crash
+# loses.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=tests/tools.sh
@@ -44,6 +57,15 @@ declare -A configurations=(
     [combined]="3 3 7 3 2 1 1 0 1 0"
 )
 
+# The configurations of forks.pml. Term 1 has a leader at the start, and both sides share the other terms. With FORKS=0,
+# no copy is made.
+fork_bounds=(TERMS WRITES RESTARTS FORKS)
+declare -A fork_configurations=(
+    [fork]="3 1 1 1"
+    [fork_elections]="4 1 0 1"
+    [no_fork]="4 1 1 0"
+)
+
 # Each row has a configuration, a variant, and the property that it must violate, or `safe`.
 variants=(
     # Planted bugs.
@@ -66,24 +88,43 @@ variants=(
     "clock own_entry_sets_clock_back lease_lasts"
     "clock old_timestamp_confirms lease_lasts"
     "combined no_extension lease_lasts"
+    "fork no_rule durable"
+    "fork votes_unchecked durable"
+    "fork leaders_unchecked one_history"
+    "fork terms_not_unique durable"
+    "fork rejoin_trusts_fork electable"
+    "fork copy_resumes_leading only_copy_diverges"
+    "no_fork uncommitted_is_fork no_winner_refused"
+    "no_fork outdated_leader_counts only_copy_diverges"
     # Weaker rules that are still safe.
     "grow announce_to_four safe"
     "remove_leader always_joint safe"
     "replace announce_in_uncommitted safe"
     "elections announce_when_deposed safe"
+    "no_fork short_lineage safe"
     # Guarantees that the design does not give.
     "restores restore_after_leader_restart durable"
     "restores elect_without_leader electable"
     "clock revoked_by_successor revocation_holds"
+    "fork short_lineage durable"
+    "fork real_voter_behind durable"
+    "fork copy_uncommitted durable"
+    "fork majority_of_copies durable"
 )
 
 # Searches the states of the configuration $1 with the variant $2, expecting $3. Writes the file `output`.
 search() {
-    local values i defines=("-DVARIANT=$2")
-    read -ra values <<<"${configurations[$1]:?unknown configuration}"
-    for i in "${!bounds[@]}"; do defines+=("-D${bounds[i]}=${values[i]}"); done
+    local model=early_commit.pml names=("${bounds[@]}") values i defines=("-DVARIANT=$2")
+    if [ -n "${fork_configurations[$1]:-}" ]; then
+        model=forks.pml
+        names=("${fork_bounds[@]}")
+        # One bug violates several of its properties, so look only for the expected one.
+        [ "$3" = safe ] || defines+=("-DEXPECTED=$3")
+    fi
+    read -ra values <<<"${fork_configurations[$1]:-${configurations[$1]:?unknown configuration}}"
+    for i in "${!names[@]}"; do defines+=("-D${names[i]}=${values[i]}"); done
     rm -f ./*.trail
-    spin "${defines[@]}" -a early_commit.pml
+    spin "${defines[@]}" -a "$model"
     # Optimizing pays only for complete searches. States are stored in full, so no hash collision can hide one.
     local level=0
     [ "$3" != safe ] || level=1
@@ -98,8 +139,8 @@ outcome() {
         sed -nE 's/^pan:.* assertion violated (.*) \(at depth.*/\1/p' output
     elif grep -qE 'Search not completed|too small|MEMLIM|out of memory' output || ! grep -q 'errors: 0$' output; then
         echo "incomplete search"
-    elif ! grep -q '^reached an early commit' output; then
-        echo "no early commit"
+    elif ! grep -q '^reached ' output; then
+        echo "goal not reached"
     else
         echo safe
     fi
@@ -110,12 +151,12 @@ check() {
     search "$@"
     local found
     found=$(outcome)
-    printf '%-14s %-29s %-17s %8s states\n' "$1" "$2" "$found" "$(awk '/states, stored/ { print $1 }' output)"
+    printf '%-14s %-30s %-18s %8s states\n' "$1" "$2" "$found" "$(awk '/states, stored/ { print $1 }' output)"
     "$root/tests/report.sh" ran 1
     [ "$found" != "$3" ] || return 0
     echo "FAILED: expected $3"
     status=1
-    if [ -f early_commit.pml.trail ]; then ./pan -S | grep -E '^([0-9] |the time|pan:)'; else cat output; fi
+    if compgen -G '*.trail' >/dev/null; then ./pan -S | grep -E '^([0-9] |the |pan:)'; else cat output; fi
 }
 
 if ! need_debian spin spin || ! need_debian gcc gcc; then
@@ -132,7 +173,9 @@ status=0
 if [ $# -gt 0 ]; then
     check "$1" "${2:-none}" safe
 else
-    for configuration in "${!configurations[@]}"; do check "$configuration" none safe; done
+    for configuration in "${!configurations[@]}" "${!fork_configurations[@]}"; do
+        check "$configuration" none safe
+    done
     for row in "${variants[@]}"; do
         read -r configuration variant expected <<<"$row"
         check "$configuration" "$variant" "$expected"
