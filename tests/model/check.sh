@@ -10,7 +10,7 @@
 #
 #   durable            any member that could win an election has every entry that a client may have seen
 #   fresh_read         each kind of read round returns an index that covers those entries
-#   electable          some member could win an election
+#   electable          some member could win an election; in `restores`, also without the leader until a disk is restored
 #   lease_lasts        no leader expires a lease before the time that its client was promised
 #   revocation_holds   a leader renews no lease from memory once a client may have seen a revocation in its log
 #
@@ -82,7 +82,7 @@ variants=(
     "elections follower_read_ignores fresh_read"
     "elections heartbeat_read_ignores fresh_read"
     "restores rejoin_ignores durable"
-    "restores preliminary_rejoin_ignores durable"
+    "restores rejoin_reports_announced electable"
     "restores deposed_rejoin_ignores durable"
     "clock renew_while_revoking revocation_holds"
     "clock own_entry_sets_clock_back lease_lasts"
@@ -104,7 +104,7 @@ variants=(
     "no_fork short_lineage safe"
     # Guarantees that the design does not give.
     "restores restore_after_leader_restart durable"
-    "restores elect_without_leader electable"
+    "restores restore_before_acknowledgement durable"
     "clock revoked_by_successor revocation_holds"
     "fork short_lineage durable"
     "fork real_voter_behind durable"

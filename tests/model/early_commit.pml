@@ -18,12 +18,12 @@ mtype = {
     /* Planted bugs. */
     announce_unflushed, count_earlier_term, count_after_later_vote, announce_to_learner, announce_in_joint,
     announce_to_five, leader_read_ignores, follower_read_ignores, heartbeat_read_ignores, rejoin_ignores,
-    preliminary_rejoin_ignores, deposed_rejoin_ignores, renew_while_revoking, own_entry_sets_clock_back,
+    rejoin_reports_announced, deposed_rejoin_ignores, renew_while_revoking, own_entry_sets_clock_back,
     old_timestamp_confirms, no_extension, never_joint, change_before_blank, overlapping_changes,
     /* Weaker rules that are still safe. */
     announce_to_four, announce_in_uncommitted, announce_when_deposed, always_joint,
     /* Guarantees that the design does not give. */
-    restore_after_leader_restart, elect_without_leader, revoked_by_successor
+    restore_after_leader_restart, restore_before_acknowledgement, revoked_by_successor
 };
 
 #define BIT(n) (1 << (n))
@@ -75,6 +75,7 @@ short new_entries, alt_entries; /* The membership entries, by the voters that th
 short joint_entries; /* Those of them that also need a majority of the previous voters. */
 short visible; /* The entries that clients may have seen. */
 byte last_term, writes, crashes;
+bool has_restored;
 
 /* Not part of the state: a constant table, and variables that live for one step. */
 hidden byte size_of[32];
@@ -253,8 +254,7 @@ inline campaign(a, b) {
 
 /* Crashes */
 
-#define REJOIN_IGNORES(t) (IS(rejoin_ignores) || (IS(deposed_rejoin_ignores) && !STILL_LEADS(t)) || \
-    (IS(preliminary_rejoin_ignores) && t > 0 && !term[t].committed))
+#define REJOIN_IGNORES(t) (IS(rejoin_ignores) || (IS(deposed_rejoin_ignores) && !STILL_LEADS(t)))
 
 inline restart() {
     crashes++;
@@ -264,8 +264,8 @@ inline restart() {
     SELF.log = SELF.disk;
     for (i : 0 .. last_term) {
         term[i].is_forgotten = term[i].is_forgotten || term[i].leader == me;
-        reported = (term[i].is_forgotten || REJOIN_IGNORES(i) -> 0 : term[i].announced[me]);
-        reported = MAX(reported, term[i].committed);
+        reported = term[i].committed | (IS(rejoin_reports_announced) -> term[i].announced[me] : 0);
+        reported = (term[i].is_forgotten || REJOIN_IGNORES(i) -> 0 : reported);
         /* The others may not respond in time, which must be harmless unless the disk was restored. */
         if
         :: RESTORES && term[i].leader != me && reported > MAX(SELF.log, SELF.min_log) -> SELF.min_log = reported
@@ -275,14 +275,19 @@ inline restart() {
     printf("%d restarts with log %x and minimum %x\n", me, SELF.log, SELF.min_log)
 }
 
-/* Restarts with only `kept` of the log. The rejoin check needs a response from the leaders of the lost entries. */
+/*
+ * Restarts with only `kept` of the log. The rejoin check needs a response from the leaders of the lost entries, and
+ * they must have learned of this member's early commits.
+ */
 inline restore(kept) {
     holds = true;
     for (i : 0 .. last_term) {
-        holds = holds && term[i].leader != me && (!term[i].is_forgotten || IS(restore_after_leader_restart))
+        holds = holds && term[i].leader != me && (!term[i].is_forgotten || IS(restore_after_leader_restart)) &&
+            (CONTAINS(term[i].committed | kept, EARLY(i, me)) || IS(restore_before_acknowledgement))
     }
     if
-    :: holds && !IS(elect_without_leader) ->
+    :: holds ->
+        has_restored = true;
         SELF.disk = kept;
         SELF.min_log = 0;
         for (i : 0 .. last_term) { term[i].acknowledged[me] = term[i].acknowledged[me] & SELF.disk }
@@ -299,7 +304,8 @@ inline check_elections() {
     for (j : 0 .. MEMBERS - 1) {
         find_supporters(j);
         REQUIRE(durable, CONTAINS(member[j].log, visible) || !WINS(j, set));
-        set = (IS(elect_without_leader) -> set & ~BIT(term[last_term].leader) : set);
+        /* Intact members need not wait for their last leader. Only RESTORES lets the rejoin check stand in the way. */
+        set = (RESTORES && !has_restored -> set & ~BIT(term[last_term].leader) : set);
         k = k || WINS(j, set)
     }
     REQUIRE(electable, k)

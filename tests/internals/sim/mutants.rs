@@ -120,10 +120,6 @@ const MUTANTS: &[(&str, &str)] = &[
         "The leader also announces entries to replicas, and among five voters.",
     ),
     (
-        "mutant_rejoin_ignores_announced",
-        "A restarting follower is not told what it may have committed early.",
-    ),
-    (
         "mutant_suspect_alone",
         "A follower that suspects the leader campaigns without asking the others.",
     ),

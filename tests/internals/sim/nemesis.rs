@@ -368,9 +368,7 @@ impl<'w> Nemesis<'w> {
         }
         self.heal().await;
         self.hosts[victim].crash(Crash::Kill).await;
-        if self.wait_for(|hosts| hosts.iter().any(|host| host.leads())).await {
-            // Wait, because a new leader knows the commit index only after it has committed an entry of its own term.
-            tokio::time::sleep(self.world.plan.election_timeout).await;
+        if self.wait_for_commit().await {
             self.hosts[victim].allow_error(DAMAGED);
             change(&self.hosts[victim]);
             self.damaged.insert(victim);
@@ -379,6 +377,21 @@ impl<'w> Nemesis<'w> {
             self.recovering.push((victim, last.unwrap_or(0)));
         }
         self.hosts[victim].start().await;
+    }
+
+    /// Waits until there is a leader that knows all commits so far, including those that a follower has made early.
+    /// Returns whether there is one.
+    async fn wait_for_commit(&self) -> bool {
+        if !self.wait_for(|hosts| hosts.iter().any(|host| host.leads())).await {
+            return false;
+        }
+        // A deposed leader needs this time to step down, and a new one to append an entry of its own term.
+        tokio::time::sleep(self.world.plan.election_timeout).await;
+        let leaders = self.hosts.iter().filter(|host| host.leads());
+        let last = leaders.filter_map(|host| host.with(|_, log| log.last_index()).flatten()).max();
+        let has_applied =
+            |host: &Arc<Host>| host.leads() && host.with(|it, _| it.node().applied_index()) >= last;
+        last.is_some() && self.wait_for(|hosts| hosts.iter().any(has_applied)).await
     }
 
     /// Stops counting members as damaged once they have recovered their lost entries, so that they may be damaged

@@ -126,7 +126,8 @@ pub struct Electorate {
     voters: usize,
     /// The voters that this member cannot reach.
     absent: Vec<String>,
-    /// This member votes only for a candidate with entries that it lacks itself; see `recovery/rejoin.rs`.
+    /// This member votes only for a candidate with entries that it lacks itself; see `recovery/rejoin.rs`. That prevents
+    /// an election only if a disk has lost them.
     lacks_entries: bool,
 }
 
@@ -159,7 +160,8 @@ impl fmt::Display for Electorate {
         } else if self.lacks_entries {
             write!(
                 f,
-                ". Member {absent} must return, because the others lack an entry that may be committed"
+                ". Member {absent} must return, because the others lack an acknowledged entry: was a disk restored \
+                 from an older copy?"
             )
         } else {
             write!(f, ". If this lasts, member {absent} must return")

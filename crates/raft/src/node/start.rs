@@ -111,7 +111,7 @@ impl Node {
             log: LogReader { engine: Arc::clone(&engine) },
             clocks: Clocks::new(&engine.replica, &view),
             membership: Membership::new(&engine, &view, &elections, &read_index),
-            recovery: Recovery::new(&engine, &view, &announcer, &purge_point),
+            recovery: Recovery::new(&engine, &view, &purge_point),
             follower: Follower::new(&engine, &view),
             forwarder: Forwarder::new(peers),
             is_founded,

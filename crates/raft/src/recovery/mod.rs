@@ -15,13 +15,11 @@ use std::sync::Arc;
 use super::election::leadership::LeaderView;
 use super::engine::Engine;
 use super::log::PurgePoint;
-use super::replication::early_commit::Announcer;
 
 /// The part of a node that helps members which have lost entries, or cannot apply one.
 pub struct Recovery {
     engine: Arc<Engine>,
     view: Arc<LeaderView>,
-    announcer: Arc<Announcer>,
     purge_point: Arc<PurgePoint>,
 }
 
@@ -29,13 +27,11 @@ impl Recovery {
     pub(super) fn new(
         engine: &Arc<Engine>,
         view: &Arc<LeaderView>,
-        announcer: &Arc<Announcer>,
         purge_point: &Arc<PurgePoint>,
     ) -> Arc<Recovery> {
         Arc::new(Recovery {
             engine: Arc::clone(engine),
             view: Arc::clone(view),
-            announcer: Arc::clone(announcer),
             purge_point: Arc::clone(purge_point),
         })
     }

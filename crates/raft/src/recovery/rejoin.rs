@@ -11,8 +11,12 @@
 //! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
 //! `election/votes.rs` enforces the rule.
 //!
-//! **Limit:** the member waits at most an election timeout for responses. If its disk is old and the leader does not
-//! respond in that time, the member does not notice that the disk is old.
+//! **Invariant:** a reported entry is on a majority of disks, or was on the restarted member's own. So a majority whose
+//! disks are intact can always elect a leader. For that reason, the leader does not report what it has only announced
+//! (`replication/early_commit.rs`): it may be the only member that has such an entry.
+//!
+//! **Limit:** the member waits at most an election timeout for responses. It does not notice that its disk is old if
+//! the leader does not respond in that time, or has not received the acknowledgement of the lost entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -188,13 +192,6 @@ impl Recovery {
     ) -> Result<RejoinReply, Status> {
         let log = &self.engine.replica.log;
         let mut reply = rejoin_reply(log, self.engine.member_id);
-        if reply != RejoinReply::default() {
-            // The member may have committed an entry early, and lost it since. An entry that was truncated here was
-            // not. `None` means no entry, and sorts first.
-            let announced = self.announcer.announced_to(from).min(log.last_log_id());
-            let committed = log.committed().max(announced);
-            reply.committed = committed.as_ref().map(codec::log_id_to_pb);
-        }
         // A leader knows which entries are committed only once one of its own is.
         let lacks_own_commit = |vote: Vote| {
             log.committed().is_none_or(|committed| committed.leader_id < vote.leader_id)

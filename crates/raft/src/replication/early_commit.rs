@@ -12,8 +12,7 @@
 //! followers that forward writes get announcements. `tests/model/` checks the rule.
 //!
 //! **Invariants:**
-//! - The leader treats what it has announced as possibly committed: every read index covers it, and so does the reply
-//!   to a follower that restarts.
+//! - The leader treats what it has announced as possibly committed: every read index covers it.
 //! - It announces nothing while the membership changes, or after it has voted for another leader.
 //! - The follower counts only entries that it has accepted from this leader, in this term.
 
@@ -114,11 +113,6 @@ impl Announcer {
             previous: Some(codec::log_id_to_pb(&entry)),
             ..AppendRequest::default()
         })
-    }
-
-    /// The last entry that `follower` may have committed early.
-    pub(crate) fn announced_to(&self, follower: u64) -> Option<LogId> {
-        self.followers.lock().get(&follower)?.announced
     }
 
     /// The read index of this leader, which has `committed` an entry of its term.

@@ -7,7 +7,7 @@ use quorate::clock;
 use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
 use quorate_redis::reply::Reply;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::liveness::redis;
 use crate::sim::machines::host::Crash;
@@ -109,32 +109,51 @@ pub(crate) fn early_commit_needs_a_majority_of_disks(seed: u64) -> Vec<String> {
     cases.into_iter().flat_map(scenario).collect()
 }
 
-/// The leader fails without having learned of an early commit. The follower may even have lost the entry before that.
+/// The leader fails without having learned of an early commit, and the follower has lost power since.
 pub(crate) fn early_commit_outlasts_its_leader(seed: u64) -> Vec<String> {
-    let scenario = |is_restored: bool| {
+    run_scenario_in(distant(seed), async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let (writer, other) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.block(leader, other, true);
+        cluster.commit_early(leader, writer).await;
+        cluster.hosts[writer].crash(Crash::PowerLoss).await;
+        cluster.world.net.cut(leader, writer);
+        sleep(ROUND_TRIP).await;
+        cluster.block(leader, writer, false);
+        cluster.hosts[writer].start().await;
+        cluster.check_keys_outlast(leader, Crash::PowerLoss, 1).await;
+    })
+}
+
+/// Regression: a restarting follower was told to wait for an entry that the leader had announced, but that only the
+/// leader had. If the leader was then lost, the other two elected nobody.
+pub(crate) fn intact_followers_elect_without_their_leader(seed: u64) -> Vec<String> {
+    const RULE: &str = "two intact members of three elect a leader (docs/guarantees.md)";
+    let scenario = |(leader_lost_after, other_starts_after): (Duration, Duration)| {
         run_scenario_in(distant(seed), async |cluster| {
             let leader = cluster.settled_leader().await;
             let (writer, other) = ((leader + 1) % 3, (leader + 2) % 3);
-            let copy = cluster.hosts[writer].copy();
-            cluster.block(leader, other, true);
-            cluster.commit_early(leader, writer).await;
-            cluster.hosts[writer].crash(Crash::PowerLoss).await;
+            let last_index = |at: usize| cluster.hosts[at].with(|_, log| log.last_index());
+            cluster.hosts[other].crash(Crash::Kill).await;
+            // The entry and its announcement are on their way to the writer when it crashes.
+            drop(timeout(ROUND_TRIP * 3 / 4, cluster.timed_put(writer)).await);
+            assert!(last_index(leader) > last_index(writer), "only the leader has the entry");
+            cluster.hosts[writer].crash(Crash::Kill).await;
             cluster.world.net.cut(leader, writer);
-            sleep(ROUND_TRIP).await;
-            cluster.block(leader, writer, false);
-            if is_restored {
-                cluster.hosts[writer].restore(&copy);
-            }
-            cluster.hosts[writer].start().await;
-            cluster.check_keys_outlast(leader, Crash::PowerLoss, 1).await;
-            let names_leader = cluster
-                .world
-                .log
-                .text()
-                .contains(&format!("Member m{leader} (a{leader}) must return"));
-            let rule = "the log names the member that must return (docs/guarantees.md)";
-            cluster.check(names_leader == is_restored, rule, names_leader);
+            let lose_leader = async {
+                sleep(leader_lost_after).await;
+                cluster.hosts[leader].crash(Crash::PowerLoss).await;
+                cluster.others(leader).for_each(|at| cluster.world.net.cut(leader, at));
+            };
+            let start_other = async {
+                sleep(other_starts_after).await;
+                cluster.hosts[other].start().await;
+            };
+            tokio::join!(biased; cluster.hosts[writer].start(), start_other, lose_leader);
+            cluster.check_put(writer, 3 * SECOND, RULE).await;
         })
     };
-    [false, true].into_iter().flat_map(scenario).collect()
+    // Both followers restart together, and the leader is lost at each step. Or one returns only after that.
+    let together = (1..10).map(|step| (ROUND_TRIP / 2 * step, Duration::ZERO));
+    together.chain([(500 * MS, 2 * SECOND)]).flat_map(scenario).collect()
 }

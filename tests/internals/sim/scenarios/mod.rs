@@ -890,6 +890,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("reads_see_an_early_commit", distance::reads_see_an_early_commit),
     ("early_commit_needs_a_majority_of_disks", distance::early_commit_needs_a_majority_of_disks),
     ("early_commit_outlasts_its_leader", distance::early_commit_outlasts_its_leader),
+    (
+        "intact_followers_elect_without_their_leader",
+        distance::intact_followers_elect_without_their_leader,
+    ),
     ("repairs_follow_each_other_at_once", self_repair::repairs_follow_each_other_at_once),
     ("revoked_lease_is_not_renewed", liveness::revoked_lease_is_not_renewed),
     ("leader_renews_leases_without_any_disk", liveness::leader_renews_leases_without_any_disk),
