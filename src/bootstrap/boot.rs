@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
@@ -140,6 +140,7 @@ pub struct PreparedMember {
     is_new: bool,
     /// Whether its files show that it has run before.
     is_restart: bool,
+    rejoin_began: Instant,
     /// Whether it is one of the initial members of a cluster that starts without data.
     forms: bool,
     membership: InitialMembership,
@@ -203,6 +204,7 @@ impl<P: MemberFiles> Boot<P> {
         if is_restart {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
+        let rejoin_began = clock::now();
         rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * self.options.election_timeout).await?;
         // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
@@ -212,6 +214,7 @@ impl<P: MemberFiles> Boot<P> {
             identity,
             is_new: owner.is_none(),
             is_restart,
+            rejoin_began,
             // A cluster without data has no incarnation until it has a leader.
             forms: self.membership.forms(identity) && cluster_version.incarnation == 0,
             membership: self.membership,
@@ -546,6 +549,8 @@ impl PreparedMember {
         let call_wait = alone::call_wait(&self.node_options);
         let builder =
             MemberBuilder::new(self.identity, self.options, self.front_ends, &state, self.on_fatal);
+        let began = self.rejoin_began;
+        let refused_leader_at = self.service.refused_leader_at();
         let parts = NodeParts {
             log,
             state,
@@ -553,6 +558,7 @@ impl PreparedMember {
             peers: self.peers,
             observer: builder.observer(),
             has_data,
+            leaderless_since: refused_leader_at.map_or(began, |at| at.max(began)),
             entry_status: Arc::clone(self.service.entry_status()),
         };
         let node = Node::start(self.node_options, parts).await?;

@@ -10,7 +10,7 @@
 #
 #   durable            any member that could win an election has every entry that a client may have seen
 #   fresh_read         each kind of read round returns an index that covers those entries
-#   electable          some member could win an election; in `restores`, also without the leader until a disk is restored
+#   electable          some member could win an election; in `restores`, even without the leader while no disk is old
 #   lease_lasts        no leader expires a lease before the time that its client was promised
 #   revocation_holds   a leader renews no lease from memory once a client may have seen a revocation in its log
 #

@@ -3,11 +3,12 @@
 use std::any::Any;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
+use parking_lot::Mutex;
 use quorate_base::config::SkipEntry;
 use quorate_base::limits;
 use quorate_proto::quorate::command::Group;
@@ -75,6 +76,7 @@ pub struct PeerService {
     entry_status: Arc<EntryStatus>,
     log: OnceLock<LogStore>,
     running: OnceLock<Running>,
+    refused_leader_at: Mutex<Option<Instant>>,
 }
 
 /// Answers calls once the node runs.
@@ -99,6 +101,7 @@ impl PeerService {
             entry_status: Arc::default(),
             log: OnceLock::new(),
             running: OnceLock::new(),
+            refused_leader_at: Mutex::default(),
         })
     }
 
@@ -119,6 +122,11 @@ impl PeerService {
     pub fn set_log(&self, log: LogStore) {
         let is_first = self.log.set(log).is_ok();
         assert!(is_first, "the log is set once");
+    }
+
+    /// When a leader last called, and was refused because the node did not run yet.
+    pub fn refused_leader_at(&self) -> Option<Instant> {
+        *self.refused_leader_at.lock()
     }
 
     /// Starts answering all calls, with `node` and `handler`.
@@ -151,7 +159,8 @@ impl PeerService {
 
     /// Like [`PeerService::check`], for a call that only a leader makes.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(u64, &Running), Status> {
-        self.running(self.peers.check_leader(request.metadata())?)
+        let from = self.peers.check_leader(request.metadata())?;
+        self.running(from).inspect_err(|_| *self.refused_leader_at.lock() = Some(clock::now()))
     }
 
     fn running(&self, from: u64) -> Result<(u64, &Running), Status> {

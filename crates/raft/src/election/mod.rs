@@ -16,9 +16,10 @@ mod leader_contact;
 pub(super) mod leadership;
 mod transfer;
 pub(super) mod voters;
-mod votes;
+pub(super) mod votes;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use self::campaigns::Campaigns;
 use self::leadership::LeaderView;
@@ -34,6 +35,8 @@ pub struct Elections {
     /// arrives in either case: if they have a leader, that leader sends heartbeats, and if they have none, each of them
     /// contacts all other members.
     delays_campaign: bool,
+    /// The end of an election timeout that has begun before openraft's; see [`votes::resume_election_timer`].
+    first_campaign_at: Option<Instant>,
 }
 
 impl Elections {
@@ -42,12 +45,14 @@ impl Elections {
         view: &Arc<LeaderView>,
         campaigns: Arc<Campaigns>,
         delays_campaign: bool,
+        first_campaign_at: Option<Instant>,
     ) -> Arc<Elections> {
         Arc::new(Elections {
             engine: Arc::clone(engine),
             view: Arc::clone(view),
             campaigns,
             delays_campaign,
+            first_campaign_at,
         })
     }
 }

@@ -5,21 +5,42 @@
 //! all; see `membership/join.rs`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
 use quorate_proto::quorate::peer as pb;
+use quorate_tasks::clock;
 
 use super::Elections;
 use super::campaigns::pre_vote_response;
 use crate::codec;
-use crate::log::reaches;
+use crate::log::{LogStore, reaches};
+use crate::options::NodeOptions;
 use crate::types::TypeConfig;
 
 /// How often a restarted member checks whether its log has reached the minimum log id.
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+
+/// Counts the time in which a starting member has heard from no leader towards its first election timeout. The rejoin
+/// check alone takes a whole timeout if a member is absent.
+///
+/// Must be called before openraft starts. Returns when that timeout ends, unless openraft's own timer applies.
+pub(crate) fn resume_election_timer(
+    log: &LogStore,
+    options: &NodeOptions,
+    leaderless_since: Instant,
+) -> Option<Instant> {
+    if clock::now() < leaderless_since + options.leader_lease() {
+        return None;
+    }
+    log.expire_lease();
+    // As in a running member, it takes 1 to 1.2 election timeouts. The random part always lies ahead, so that members
+    // which start together do not campaign together.
+    let random = (options.election_timeout / 5).mul_f64(fastrand::f64());
+    Some(clock::now().max(leaderless_since + options.election_timeout) + random)
+}
 
 impl Elections {
     /// Answers a candidate's request for a vote.
@@ -89,6 +110,22 @@ impl Elections {
             self.campaign_if_sole_voter().await;
         }
         self.engine.raft.runtime_config().elect(true);
+        if let Some(at) = self.first_campaign_at.filter(|_| !is_behind && !self.delays_campaign) {
+            self.campaign_at(at).await;
+        }
+    }
+
+    /// Begins a campaign with a pre-vote `at` that time, unless this member has voted or found a leader by then.
+    async fn campaign_at(&self, at: Instant) {
+        let log = &self.engine.replica.log;
+        let vote = log.saved_vote();
+        tokio::time::sleep_until(at.into()).await;
+        // If the last leader has returned, the vote is the same, but openraft honours that leader's new lease.
+        if log.saved_vote() == vote
+            && let Err(fatal) = self.engine.raft.trigger().elect(true).await
+        {
+            tracing::warn!(%fatal, "cannot campaign");
+        }
     }
 
     /// Lets a sole voter campaign at once instead of after an election timeout, unless other members may have newer

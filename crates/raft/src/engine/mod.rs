@@ -19,6 +19,7 @@
 //! | neither proposes nor sends heartbeats after a transfer, even if that fails | `health/divergence.rs` |
 //! | keeps reporting a leader that has fallen silent | `election/leader_contact.rs` |
 //! | waits for the leader's lease, and then for the election timeout | `options.rs` |
+//! | renews that lease at its start only if the vote that it reads is committed | `log/store.rs` |
 //! | refuses writes while the leader's lease has lapsed | `health/probes.rs` |
 //! | saves a vote before it sends a response that mentions it | `read_index.rs` |
 //! | handles calls in the order in which they were made | [`Engine::wait_queue_drained`] |

@@ -26,6 +26,8 @@ const ENTRY_BYTES: usize = 128;
 /// The cached part of the log.
 pub(super) struct LogCache {
     pub(super) vote: Option<Vote>,
+    /// Whether the lease of the leader with `vote` has expired before openraft started.
+    pub(super) has_lease_expired: bool,
     /// See `crates/raft/src/recovery/rejoin.rs`.
     pub(super) min_log_id: Option<LogId>,
     /// Whether the last start used `--force-new-cluster`.
@@ -49,6 +51,7 @@ impl LogCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             vote: None,
+            has_lease_expired: false,
             min_log_id: None,
             had_force_flag: false,
             committed: None,

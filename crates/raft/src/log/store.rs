@@ -176,6 +176,12 @@ impl LogStore {
         self.inner.cache.lock().vote
     }
 
+    /// Keeps openraft from renewing the last leader's lease at its start. It does that if the vote which it reads is
+    /// committed, so it reads the saved vote as uncommitted.
+    pub(crate) fn expire_lease(&self) {
+        self.inner.cache.lock().has_lease_expired = true;
+    }
+
     /// Whether this member has voted, or has entries from a leader. Both the vote and the entries are checked, because
     /// a copy of a disk may contain the vote without the entries, or the entries without the vote.
     pub fn has_seen_term(&self) -> bool {
@@ -383,7 +389,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         } else {
             self.write_vote(vote).await?;
         }
-        self.inner.cache.lock().vote = Some(*vote);
+        let mut cache = self.inner.cache.lock();
+        cache.vote = Some(*vote);
+        cache.has_lease_expired = false;
         Ok(())
     }
 

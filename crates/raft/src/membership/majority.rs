@@ -126,8 +126,8 @@ pub struct Electorate {
     voters: usize,
     /// The voters that this member cannot reach.
     absent: Vec<String>,
-    /// This member votes only for a candidate with entries that it lacks itself; see `recovery/rejoin.rs`. That prevents
-    /// an election only if a disk has lost them.
+    /// This member votes only for a candidate with entries that it lacks itself; see `recovery/rejoin.rs`. That
+    /// prevents an election only if a disk has lost them.
     lacks_entries: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -18,6 +19,7 @@ use crate::apply::state_machine::StateMachine;
 use crate::election::Elections;
 use crate::election::campaigns::Campaigns;
 use crate::election::leadership::LeaderView;
+use crate::election::votes::resume_election_timer;
 use crate::engine::Engine;
 use crate::engine::checkpoints::Checkpointer;
 use crate::engine::log_reader::LogReader;
@@ -53,6 +55,8 @@ pub struct NodeParts {
     pub observer: Arc<dyn Observer>,
     /// Whether this member has started before, or has imported data.
     pub has_data: bool,
+    /// Since when this member has listened for calls without getting one from a leader.
+    pub leaderless_since: Instant,
     /// What this member reports to other members about an entry that crashes members.
     pub entry_status: Arc<EntryStatus>,
 }
@@ -64,7 +68,9 @@ impl Node {
     /// If the configuration is invalid, or openraft finds that log and state do not match.
     pub async fn start(options: NodeOptions, parts: NodeParts) -> Result<Arc<Node>, StartError> {
         let config = Arc::new(raft_config(&options)?);
-        let NodeParts { log, state, state_dir, peers, observer, has_data, entry_status } = parts;
+        let NodeParts { log, state, state_dir, peers, observer, has_data, entry_status, .. } =
+            parts;
+        let first_campaign_at = resume_election_timer(&log, &options, parts.leaderless_since);
         let member_id = peers.member_id();
         let sole_member = track_sole_member(&log, member_id).await?;
         let delays_campaign = has_data && log.is_sole_voter(member_id);
@@ -102,7 +108,8 @@ impl Node {
 
         let engine = Engine::new(raft, replica, options);
         let view = LeaderView::new(&engine);
-        let elections = Elections::new(&engine, &view, campaigns, delays_campaign);
+        let elections =
+            Elections::new(&engine, &view, campaigns, delays_campaign, first_campaign_at);
         let health = HealthMonitor::new(&engine, &view, &elections);
         let read_index = ReadIndex::new(&engine, &view, &announcer);
         let node = Arc::new(Node {

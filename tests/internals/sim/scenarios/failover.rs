@@ -1,6 +1,7 @@
-//! Scenarios in which followers suspect that their leader has crashed.
+//! Scenarios in which followers suspect that their leader has crashed, or start without one.
 
 use futures_util::future::join_all;
+use quorate::clock;
 use tokio::time::sleep;
 
 use crate::sim::machines::host::Crash;
@@ -9,6 +10,8 @@ use crate::sim::scenarios::{MS, SECOND, run_scenario_in};
 
 const AT_ONCE: &str = "a crashed leader is replaced at once (crates/raft/src/election/failover.rs)";
 const MAJORITY: &str = "only a majority deposes a leader (crates/raft/src/election/failover.rs)";
+const ONE_TIMEOUT: &str =
+    "the rejoin check counts towards the election timeout (crates/raft/src/election/votes.rs)";
 
 /// After a kill of the leader, a put through each other member succeeds within 250 ms, without a retry.
 pub(crate) fn killed_leader_is_replaced_at_once(seed: u64) -> Vec<String> {
@@ -100,4 +103,48 @@ pub(crate) fn restored_disk_prevents_a_fast_failover(seed: u64) -> Vec<String> {
         let rule = "the log names the member that must return (docs/troubleshooting.md)";
         cluster.check(cluster.world.log.text().contains(&advice), rule, "it does not");
     })
+}
+
+/// Regression: after a power cut, the election timer began only once the rejoin check had waited for an absent member.
+pub(crate) fn majority_elects_in_one_timeout_after_a_power_cut(seed: u64) -> Vec<String> {
+    let scenario = |(crash, after_leader): (Crash, usize)| {
+        run_scenario_in(Plan::without_faults(seed), async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let absent = (leader + after_leader) % 3;
+            join_all(cluster.hosts.iter().map(|host| host.crash(crash))).await;
+            let began = clock::now();
+            join_all(cluster.others(absent).map(|at| cluster.hosts[at].start())).await;
+            cluster.put((absent + 1) % 3, 1, 10).await;
+            let took = clock::now() - began;
+            let limit = cluster.world.plan.election_timeout * 14 / 10;
+            cluster.check(took <= limit, ONE_TIMEOUT, format!("{took:?} without m{absent}"));
+        })
+    };
+    // The absent member is the leader or a follower. Its machine refuses connections, or is silent.
+    let cases = [Crash::Kill, Crash::PowerLoss].map(|crash| [(crash, 0), (crash, 1)]);
+    cases.into_iter().flatten().flat_map(scenario).collect()
+}
+
+/// A minority restarts beside a healthy leader. It is cut off from the leader or from a follower, so its rejoin check
+/// takes an election timeout.
+pub(crate) fn slow_restart_causes_no_election(seed: u64) -> Vec<String> {
+    let scenario = |(members, restarted, is_cut_off): (usize, usize, bool)| {
+        run_scenario_in(Plan { members, ..Plan::without_faults(seed) }, async |cluster| {
+            let leader = cluster.settled_leader().await;
+            let term = cluster.term();
+            let followers: Vec<usize> = cluster.others(leader).collect();
+            let (restarted, running) = followers.split_at(restarted);
+            for &at in restarted {
+                cluster.hosts[at].crash(Crash::Kill).await;
+                cluster.block(at, if is_cut_off { leader } else { running[0] }, true);
+            }
+            join_all(restarted.iter().map(|at| cluster.hosts[*at].start())).await;
+            sleep(3 * SECOND).await;
+            cluster.world.net.heal();
+            cluster.check_put(restarted[0], 3 * SECOND, MAJORITY).await;
+            cluster.check_term(term, MAJORITY);
+        })
+    };
+    let cases = [(3, 1, false), (3, 1, true), (5, 2, false), (5, 2, true)];
+    cases.into_iter().flat_map(scenario).collect()
 }

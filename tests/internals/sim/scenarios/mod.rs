@@ -883,6 +883,11 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ),
     ("killed_leader_is_replaced_at_once", failover::killed_leader_is_replaced_at_once),
     ("first_leader_is_lost", failover::first_leader_is_lost),
+    (
+        "majority_elects_in_one_timeout_after_a_power_cut",
+        failover::majority_elects_in_one_timeout_after_a_power_cut,
+    ),
+    ("slow_restart_causes_no_election", failover::slow_restart_causes_no_election),
     ("leader_with_a_closed_port_hands_over", failover::leader_with_a_closed_port_hands_over),
     ("false_suspicions_do_not_add_up", failover::false_suspicions_do_not_add_up),
     ("restored_disk_prevents_a_fast_failover", failover::restored_disk_prevents_a_fast_failover),

@@ -105,7 +105,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.inner.cache.lock().vote)
+        let cache = self.inner.cache.lock();
+        let committed = |vote: Vote| vote.committed && !cache.has_lease_expired;
+        Ok(cache.vote.map(|vote| Vote { committed: committed(vote), ..vote }))
     }
 
     /// Tells the state machine which entries to apply, but omits their proposals, which the state machine reads itself.
