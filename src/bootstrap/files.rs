@@ -101,7 +101,7 @@ impl OpenedFiles {
 
     /// Whether they contain nothing that a leader wrote. Imported data has term 0.
     pub(super) fn are_unused(&self) -> bool {
-        self.log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
+        self.log.last_log_id().is_none_or(|last| last.leader_id.term.0 == 0)
             && self.state.applied().is_none_or(|applied| applied.term == 0)
     }
 }

@@ -182,7 +182,7 @@ pub(crate) async fn stored(dir: &Path) -> Result<String, Box<dyn Error>> {
     for entry in log.try_get_log_entries(found + 1..).await? {
         let at = Position {
             index: entry.log_id.index,
-            term: entry.log_id.leader_id.term,
+            term: entry.log_id.leader_id.term.0,
             leader: entry.log_id.leader_id.node_id,
         };
         match entry.payload {

@@ -42,8 +42,7 @@
 //! - `codec/`: the encoding of entries, votes and memberships, on the network and on disk
 //! - `proposal`: the payload of a log entry
 //! - `options`: options of a node, and the openraft configuration that follows from them
-//! - `types`: the types that all parts share
-//! - `runtime`: the async runtime for openraft
+//! - `types/`: the types that all parts share, and the type parameters for openraft
 
 use std::time::{Duration, Instant};
 
@@ -66,7 +65,6 @@ mod read_index;
 mod recovery;
 mod replica;
 mod replication;
-mod runtime;
 mod service;
 mod snapshot;
 mod time;
@@ -117,7 +115,7 @@ pub use replica::state_lock::{StateLock, StateSummary};
 pub use service::{FrontEndReply, PeerRequestHandler, PeerService};
 pub use snapshot::{OutgoingSnapshot, ReceivedSnapshot, SnapshotData};
 pub use time::cluster_clock::ClusterClock;
-pub use types::LeaderTerm;
+pub use types::{LeaderTerm, Term};
 
 /// Identifies a group of commands, so that the member that batched the commands can recognise their results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

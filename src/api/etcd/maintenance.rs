@@ -131,7 +131,7 @@ impl Api {
             db_size_quota: self.member.options().quota_bytes,
             leader: leader.unwrap_or(0),
             raft_index: node.committed_index(),
-            raft_term: leadership.term,
+            raft_term: leadership.client_term(),
             raft_applied_index: node.applied_index(),
             errors,
             is_learner: leadership.is_learner,

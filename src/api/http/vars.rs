@@ -82,7 +82,7 @@ fn raft_status(member: &Member) -> RaftStatus {
     });
     RaftStatus {
         id: member.identity().member_id.to_string(),
-        term: leadership.term,
+        term: leadership.client_term(),
         commit,
         lead: format!("{:x}", leader.unwrap_or(0)),
         state: match leader {

@@ -253,7 +253,7 @@ async fn check_log(checks: &Checks, member: usize, mut log: LogStore, seen: &mut
     let Some(Ok(entries)) = entries else { return };
     let entries = entries.iter().map(|entry| LoggedEntry {
         index: entry.log_id.index,
-        term: entry.log_id.leader_id.term,
+        term: entry.log_id.leader_id.term.0,
         leader: entry.log_id.leader_id.node_id,
         digest: match &entry.payload {
             EntryPayload::Normal(proposal) => crc32c::crc32c(&proposal.0),

@@ -59,7 +59,7 @@ impl Reads {
             cluster_id: self.identity.cluster_id.0,
             member_id: self.identity.member_id.0,
             revision,
-            raft_term: self.node.leadership().term,
+            raft_term: self.node.leadership().client_term(),
         }
     }
 

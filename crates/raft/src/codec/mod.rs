@@ -17,7 +17,9 @@ use prost::encoding::{WireType, encode_key, encode_varint, message};
 use quorate_proto::quorate::peer as pb;
 use quorate_state::Position;
 
-use super::types::{Entry, LeaderTerm, LogId, MemberNode, ProposalBytes, StoredMembership, Vote};
+use super::types::{
+    Entry, LeaderTerm, LogId, MemberNode, ProposalBytes, StoredMembership, Term, Vote,
+};
 
 /// openraft's membership type.
 pub type MembershipConfig = openraft::Membership<u64, MemberNode>;
@@ -44,12 +46,16 @@ pub enum CodecError {
 
 /// Encodes a log id.
 pub fn log_id_to_pb(log_id: &LogId) -> pb::LogId {
-    pb::LogId { term: log_id.leader_id.term, leader: log_id.leader_id.node_id, index: log_id.index }
+    pb::LogId {
+        term: log_id.leader_id.term.0,
+        leader: log_id.leader_id.node_id,
+        index: log_id.index,
+    }
 }
 
 /// Decodes a log id.
 pub fn log_id_from_pb(message: pb::LogId) -> LogId {
-    let leader_id = LeaderId { term: message.term, node_id: message.leader };
+    let leader_id = LeaderId { term: Term(message.term), node_id: message.leader };
     LogId::new(leader_id, message.index)
 }
 
@@ -57,7 +63,7 @@ pub fn log_id_from_pb(message: pb::LogId) -> LogId {
 pub(crate) fn position(log_id: &LogId) -> Position {
     Position {
         index: log_id.index(),
-        term: log_id.committed_leader_id().term,
+        term: log_id.committed_leader_id().term.0,
         leader: log_id.committed_leader_id().node_id,
     }
 }
@@ -68,14 +74,14 @@ pub(crate) fn log_id_of(at: Position) -> LogId {
 }
 
 /// Converts a leader to openraft's id for it.
-pub(crate) fn leader_id(leader: LeaderTerm) -> LeaderId<u64, u64> {
-    LeaderId { term: leader.term, node_id: leader.member }
+pub(crate) fn leader_id(leader: LeaderTerm) -> LeaderId<Term, u64> {
+    LeaderId { term: Term(leader.term), node_id: leader.member }
 }
 
 /// Encodes a vote.
 pub fn vote_to_pb(vote: &Vote) -> pb::Vote {
     pb::Vote {
-        term: vote.leader_id.term,
+        term: vote.leader_id.term.0,
         candidate: vote.leader_id.node_id,
         committed: vote.committed,
     }
@@ -83,7 +89,7 @@ pub fn vote_to_pb(vote: &Vote) -> pb::Vote {
 
 /// Decodes a vote.
 pub fn vote_from_pb(message: pb::Vote) -> Vote {
-    let leader_id = LeaderId { term: message.term, node_id: message.candidate };
+    let leader_id = LeaderId { term: Term(message.term), node_id: message.candidate };
     Vote { leader_id, committed: message.committed }
 }
 
@@ -223,7 +229,7 @@ mod tests {
     use super::*;
 
     fn log_id(term: u64, node_id: u64, index: u64) -> LogId {
-        LogId::new(LeaderId { term, node_id }, index)
+        LogId::new(LeaderId { term: Term(term), node_id }, index)
     }
 
     fn entries() -> Vec<Entry> {
@@ -262,7 +268,8 @@ mod tests {
 
     #[test]
     fn votes_and_memberships_round_trip() {
-        let vote = Vote { leader_id: LeaderId { term: 5, node_id: u64::MAX }, committed: true };
+        let vote =
+            Vote { leader_id: LeaderId { term: Term(5), node_id: u64::MAX }, committed: true };
         assert_eq!(vote_from_pb(vote_to_pb(&vote)), vote);
         let empty = StoredMembership::default();
         assert_eq!(stored_membership_from_pb(stored_membership_to_pb(&empty)).unwrap(), empty);

@@ -148,7 +148,7 @@ impl Elections {
         let me = self.engine.member_id;
         let membership = self.engine.membership();
         let mut request = VoteRequest::<TypeConfig>::new(
-            Vote::new(vote.leader_id.term + 1, me),
+            Vote::new(vote.leader_id.term.successor(self.engine.peers.level()), me),
             self.engine.replica.log.last_log_id(),
         );
         request.leadership_transfer_from = Some(vote);

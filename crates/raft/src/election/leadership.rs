@@ -13,12 +13,12 @@ use quorate_tasks::watch;
 use super::leader_contact::LeaderContact;
 use crate::engine::Engine;
 use crate::replica::member_list::established_voters;
-use crate::types::TypeConfig;
+use crate::types::{Term, TypeConfig};
 
 /// The leader and this member's role, as far as this member knows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// This member's term.
+    /// This member's term. Clients see [`Leadership::client_term`] instead.
     pub term: u64,
     /// The current leader, possibly this member.
     pub leader: Option<u64>,
@@ -34,6 +34,11 @@ pub struct Leadership {
 }
 
 impl Leadership {
+    /// The term without its random part.
+    pub fn client_term(&self) -> u64 {
+        Term(self.term).count()
+    }
+
     /// Whether this member refuses most of etcd's requests, as etcd's learners do.
     pub fn is_restricted_learner(&self) -> bool {
         self.is_learner && !self.is_replica
@@ -49,7 +54,7 @@ impl Leadership {
         let replaced = committed.get_node(&me).and_then(|node| committed.get_node(&node.replaces));
         let has_joined = established_voters(committed).contains(&me) && replaced.is_none();
         Leadership {
-            term: metrics.vote.leader_id.term,
+            term: metrics.vote.leader_id.term.0,
             leader: metrics.current_leader,
             is_leader: metrics.state == ServerState::Leader,
             is_learner,
@@ -181,7 +186,7 @@ impl LeaderView {
         let before = self.leadership.send_replace(now);
         if before.leader != now.leader {
             let leader = now.leader.map(|id| format!("{id:x}"));
-            tracing::info!(leader, term = now.term, "raft leader changed");
+            tracing::info!(leader, term = now.client_term(), "raft leader changed");
             if now.leader.is_some() {
                 self.leader_changes.fetch_add(1, Ordering::Relaxed);
             }

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::vote::RaftTerm;
 use openraft::vote::leader_id_adv::LeaderId;
 use parking_lot::Mutex;
 use prost::Message;
@@ -22,7 +23,7 @@ use quorate_wal::{self as wal, Callback, Kind, Op, Record, Wal, WalError};
 use super::cache::{LogCache, entry_bytes};
 use super::flush_times::FlushTimes;
 use crate::codec;
-use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Term, TypeConfig, Vote};
 
 /// The maximum size of log entries in memory. Older ones are read from disk.
 const LOG_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -186,8 +187,8 @@ impl LogStore {
     /// a copy of a disk may contain the vote without the entries, or the entries without the vote.
     pub fn has_seen_term(&self) -> bool {
         let cache = self.inner.cache.lock();
-        let voted = cache.vote.map_or(0, |vote| vote.leader_id.term);
-        voted.max(cache.last.map_or(0, |last| last.leader_id.term)) > 0
+        let voted = cache.vote.map_or(0, |vote| vote.leader_id.term.0);
+        voted.max(cache.last.map_or(0, |last| last.leader_id.term.0)) > 0
     }
 
     /// The last entry that is known to be committed.
@@ -219,8 +220,8 @@ impl LogStore {
     /// Durably marks this log as older than the cluster's; see `peers/stale_disk.rs`.
     pub async fn mark_stale(&self) -> io::Result<()> {
         let vote = self.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        // A later term marks the log as stale. Add 2, because openraft may be saving a vote for the next term now.
-        self.raise_min_log_id(marker(vote.leader_id.term + 2)).await
+        // A later term marks the log as stale. Skip one, because openraft may be saving a vote for it now.
+        self.raise_min_log_id(marker(vote.leader_id.term.next().next())).await
     }
 
     /// Whether this log was found to be older than the cluster's.
@@ -231,7 +232,7 @@ impl LogStore {
     /// Marks this log as the one that the cluster continues from, regardless of the other members' logs. The mark
     /// becomes durable with the next vote.
     pub(crate) fn set_forced_new_cluster(&self) {
-        self.inner.cache.lock().min_log_id = Some(marker(0));
+        self.inner.cache.lock().min_log_id = Some(marker(Term(0)));
     }
 
     /// Whether the cluster was forced to continue with this log alone. If so, the log may not know all members.
@@ -241,7 +242,7 @@ impl LogStore {
 
     /// The term of the minimum log id if that is a [`marker`].
     fn marker_term(&self) -> Option<u64> {
-        self.min_log_id().filter(|id| id.index == 0).map(|id| id.leader_id.term)
+        self.min_log_id().filter(|id| id.index == 0).map(|id| id.leader_id.term.0)
     }
 
     /// Whether the last start of this member used `--force-new-cluster`.
@@ -469,7 +470,7 @@ impl LogStore {
 /// A minimum log id that acts as a flag instead of naming an entry. A `term` later than the log's marks the log as
 /// stale: the log never reaches this minimum, so the member does not campaign. Term 0 means that the cluster was forced
 /// to continue with this log alone. Every log reaches that minimum, so it restricts nothing.
-fn marker(term: u64) -> LogId {
+fn marker(term: Term) -> LogId {
     LogId::new(LeaderId { term, node_id: 0 }, 0)
 }
 

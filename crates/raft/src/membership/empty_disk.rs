@@ -492,7 +492,7 @@ fn is_refused(status: &Status) -> bool {
 /// Votes are ignored, because the first members of a new cluster vote before the remaining members have started. If a
 /// vote made a member non-blank, the early and the late members would wait for each other.
 pub(crate) fn is_blank(log: &LogStore) -> bool {
-    log.last_log_id().is_none_or(|last| last.leader_id.term == 0)
+    log.last_log_id().is_none_or(|last| last.leader_id.term.0 == 0)
 }
 
 impl Membership {

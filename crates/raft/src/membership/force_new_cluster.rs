@@ -22,7 +22,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 use quorate_base::identity::MemberId;
 use quorate_base::limits;
 use quorate_proto::quorate::peer::RejoinRequest;
-use quorate_state::{Position, State};
+use quorate_state::State;
 use quorate_tasks::clock;
 
 use crate::codec::{self, MembershipConfig};
@@ -85,11 +85,11 @@ enum PeerStatus {
 /// Advances `log` to the last entry that `state` has applied. The state is ahead of the log after a restore, and after
 /// a crash during the installation of a leader's snapshot. Normally, Raft advances the log itself when it starts.
 async fn skip_to_state(log: &LogStore, state: &State) -> Result<(), StartError> {
-    let Some(Position { index, term, leader }) = state.applied() else { return Ok(()) };
-    if log.last_index().is_some_and(|last| last >= index) {
+    let Some(applied) = state.applied().map(codec::log_id_of) else { return Ok(()) };
+    if log.last_index().is_some_and(|last| last >= applied.index) {
         return Ok(());
     }
-    let purged = log.clone().purge(LogId::new(LeaderId { term, node_id: leader }, index)).await;
+    let purged = log.clone().purge(applied).await;
     purged.map_err(|error| StartError(error.to_string()))?;
     log.flush().await.map_err(|error| StartError(error.to_string()))
 }
@@ -200,11 +200,11 @@ pub async fn force_new_cluster(
     node.is_replica = false;
     let others = membership.nodes().count() - 1;
     let last = log.last_log_id();
-    let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
+    let voted = log.saved_vote().map(|vote| vote.leader_id.term);
     // The new term must also be above the term of the minimum log id (see `recovery/rejoin.rs`). Otherwise this member
     // would never campaign: its log must first reach that id, and no member is left to send it entries.
-    let logged = last.max(log.min_log_id()).map_or(0, |last| last.leader_id.term);
-    let term = voted.max(logged) + 1;
+    let logged = last.max(log.min_log_id()).map(|last| last.leader_id.term);
+    let term = voted.max(logged).unwrap_or_default().successor(state.level());
     let leader_id = LeaderId { term, node_id: member };
     let membership =
         MembershipConfig::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, node)]));

@@ -358,7 +358,7 @@ mod tests {
     use openraft::vote::leader_id_adv::LeaderId;
 
     use super::*;
-    use crate::types::Vote;
+    use crate::types::{Term, Vote};
 
     const SLACK: Duration = Duration::from_secs(3);
     const MILLISECOND: Duration = Duration::from_millis(1);
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn requests_end_with_responses() {
         let heartbeat = || AppendEntriesRequest::<TypeConfig> {
-            vote: Vote { leader_id: LeaderId { term: 1, node_id: 2 }, committed: true },
+            vote: Vote { leader_id: LeaderId { term: Term(1), node_id: 2 }, committed: true },
             prev_log_id: None,
             entries: Vec::new(),
             leader_commit: None,

@@ -44,7 +44,7 @@ impl NetVote<TypeConfig> for NetworkClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.campaigns.began(request.vote.leader_id.term);
+        self.campaigns.began(request.vote.leader_id.term.0);
         self.request_vote(request, option, false).await
     }
 

@@ -174,7 +174,7 @@ impl LevelRaiser {
         let first = log.try_get_log_entries(FIRST_INDEX..=FIRST_INDEX).await.unwrap_or_default();
         first
             .first()
-            .is_some_and(|entry| entry.log_id.leader_id.term == self.node.leadership().term)
+            .is_some_and(|entry| entry.log_id.leader_id.term.0 == self.node.leadership().term)
     }
 
     /// Logs which member holds back the feature level. `logged` remembers the last message, so that it is not repeated.

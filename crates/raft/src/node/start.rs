@@ -39,6 +39,7 @@ use crate::replica::{Replica, ReplicaParts};
 use crate::replication::appends::Follower;
 use crate::replication::early_commit::Announcer;
 use crate::types::StoredMembership;
+use crate::types::term::with_level;
 use crate::{Observer, StateDir};
 
 /// What a [`Node`] is built from.
@@ -99,9 +100,13 @@ impl Node {
 
         let skip_entry = options.skip_entry.as_ref();
         let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
-        let raft = Raft::new(member_id, config, network, log, machine)
-            .await
-            .map_err(|fatal| StartError(fatal.to_string()))?;
+        let versions = Arc::clone(&peers);
+        let raft = with_level(
+            move || versions.level(),
+            Raft::new(member_id, config, network, log, machine),
+        )
+        .await;
+        let raft = raft.map_err(|fatal| StartError(fatal.to_string()))?;
         let recovered = raft.with_raft_state(|state| state.membership_state.effective().clone());
         let recovered = recovered.await.map_err(|fatal| StartError(fatal.to_string()))?;
         replica.sole_member.membership_recovered(&recovered);
@@ -148,7 +153,7 @@ async fn track_sole_member(log: &LogStore, member_id: u64) -> Result<Arc<SoleMem
 /// The term of the vote that was saved before this start.
 async fn saved_term(log: &LogStore) -> Result<u64, StartError> {
     let vote = log.clone().read_vote().await.map_err(|error| StartError(error.to_string()))?;
-    Ok(vote.map_or(0, |vote| vote.leader_id.term))
+    Ok(vote.map_or(0, |vote| vote.leader_id.term.0))
 }
 
 fn spawn_tasks(

@@ -55,7 +55,7 @@ fn check_entries(
     let mut next = previous.map_or(Some(0), |previous| previous.index.checked_add(1));
     let mut leader =
         previous.map(|previous| LeaderTerm { term: previous.term, member: previous.leader });
-    let sender = LeaderTerm { term: vote.leader_id.term, member: vote.leader_id.node_id };
+    let sender = LeaderTerm { term: vote.leader_id.term.0, member: vote.leader_id.node_id };
     let may_follow = |one: LeaderTerm, other: LeaderTerm| one == other || one.term < other.term;
     for entry in entries {
         let log_id = entry.log_id.as_ref().ok_or(CodecError::Missing("log_id"))?;

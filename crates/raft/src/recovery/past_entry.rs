@@ -29,7 +29,8 @@ impl Recovery {
         };
         // Put a dummy vote into the header, because the header has the same format as that of a leader's snapshot. The
         // receiver discards the vote.
-        let leader_id = LeaderId { term: last.leader_id.term + 1, node_id: self.engine.member_id };
+        let term = last.leader_id.term.successor(self.engine.peers.level());
+        let leader_id = LeaderId { term, node_id: self.engine.member_id };
         let sent =
             snapshot::send_snapshot(receiver, Vote { leader_id, committed: true }, current, None);
         let (frames, _) = sent.map_err(|error| Status::internal(error.to_string()))?;

@@ -29,6 +29,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use quorate_proto::quorate::peer::{RejoinReply, RejoinRequest};
 use quorate_state::State;
+use quorate_state::level::Level;
 use quorate_tasks::clock;
 use tonic::{Code, Status};
 
@@ -37,7 +38,7 @@ use crate::codec;
 use crate::log::{LogStore, reaches};
 use crate::options::StartError;
 use crate::peers::{Peers, remedy};
-use crate::types::{LogId, StoredMembership, Vote};
+use crate::types::{LogId, StoredMembership, Term, Vote};
 
 /// The delay before a restarting member retries unanswered requests.
 const REJOIN_RETRY: Duration = Duration::from_millis(20);
@@ -66,7 +67,7 @@ pub async fn rejoin_check(
     peers.update(members.nodes().map(|(id, node)| (*id, node.peer_urls.as_slice())));
     // A sole voter with learners elects itself, so no other member keeps it from reusing a term.
     if log.is_sole_voter(me) && members.nodes().count() > 1 {
-        skip_terms(log, me).await.map_err(|error| failed(&error))?;
+        skip_terms(log, me, state.level()).await.map_err(|error| failed(&error))?;
     }
     let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != me);
     let replies = request_replies(peers, log.last_log_id(), others.collect(), timeout).await;
@@ -87,9 +88,13 @@ pub fn newest_membership(log: &LogStore, state: &State) -> Result<StoredMembersh
 
 /// Skips a random number of terms, so that a sole voter does not lead twice in the same term, even if its disk is an
 /// old copy. If the voter reused a term, its learners would mistake new entries for entries that they already have.
-async fn skip_terms(log: &LogStore, me: u64) -> io::Result<()> {
-    let voted = log.saved_vote().map_or(0, |vote| vote.leader_id.term);
-    let term = voted + fastrand::u64(1..=TERMS_SKIPPED_MAX);
+async fn skip_terms(log: &LogStore, me: u64, level: Level) -> io::Result<()> {
+    let voted = log.saved_vote().map(|vote| vote.leader_id.term).unwrap_or_default();
+    // A drawn term is unique by itself.
+    if voted.has_drawn_successor(level) {
+        return Ok(());
+    }
+    let term = Term(voted.0 + fastrand::u64(1..=TERMS_SKIPPED_MAX));
     log.clone()
         .save_vote(&Vote { leader_id: LeaderId { term, node_id: me }, committed: false })
         .await

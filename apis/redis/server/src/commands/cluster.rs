@@ -189,7 +189,7 @@ impl Session {
         let master =
             master.ok_or(Error::new("CLUSTERDOWN this member has no TCP port for Redis"))?;
         let master = replicas.remove(master);
-        Ok(Shard { master, replicas, own_id, epoch: member.node().leadership().term })
+        Ok(Shard { master, replicas, own_id, epoch: member.node().leadership().client_term() })
     }
 }
 

@@ -128,7 +128,7 @@ impl Session {
         fields.add("info-refresh", 0);
         fields.add("role-reported", "master");
         fields.add("role-reported-time", 0);
-        fields.add("config-epoch", member.node().leadership().term);
+        fields.add("config-epoch", member.node().leadership().client_term());
         fields.add("num-slaves", 0);
         fields.add("num-other-sentinels", others);
         let members = member.node().members();

@@ -138,7 +138,7 @@ async fn openraft_suite_without_cache() {
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(LeaderId { term, node_id: 1 }, index)
+    LogId::new(LeaderId { term: Term(term), node_id: 1 }, index)
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
@@ -230,7 +230,7 @@ async fn vote_and_bounds_survive_power_loss() {
     append(&mut store, (0..200).map(|index| entry(0, index, 300)).collect()).await;
     store.purge(log_id(0, 120)).await.unwrap();
     store.save_committed(Some(log_id(0, 150))).await.unwrap();
-    let vote = Vote { leader_id: LeaderId { term: 0, node_id: 0 }, committed: true };
+    let vote = Vote { leader_id: LeaderId { term: Term(0), node_id: 0 }, committed: true };
     store.save_vote(&vote).await.unwrap();
     store.save_committed(Some(log_id(0, 160))).await.unwrap();
     let disk = disk.after_crash(Loss::Everything, &mut fastrand::Rng::with_seed(1));
@@ -318,10 +318,10 @@ async fn leader_without_committed_entries_is_noticed() {
     assert_eq!(conflict(log_id(1, 4), membership(1, 3)), None, "it ends before the change");
     let has_committed = |prev, last: Option<LogId>| {
         store.is_committed_at_leader(&AppendEntriesRequest {
-            vote: Vote { leader_id: LeaderId { term: 2, node_id: 2 }, committed: true },
+            vote: Vote { leader_id: LeaderId { term: Term(2), node_id: 2 }, committed: true },
             prev_log_id: prev,
             entries: last
-                .map(|last| entry(last.leader_id.term, last.index, 10))
+                .map(|last| entry(last.leader_id.term.0, last.index, 10))
                 .into_iter()
                 .collect(),
             leader_commit: Some(log_id(2, 100)),
@@ -369,7 +369,7 @@ async fn sole_voter_may_have_uncommitted_learners() {
 async fn stale_mark_survives_restart() {
     let disk = SimDisk::new();
     let mut store = open(&disk, 0);
-    let vote = Vote { leader_id: LeaderId { term: 3, node_id: 1 }, committed: true };
+    let vote = Vote { leader_id: LeaderId { term: Term(3), node_id: 1 }, committed: true };
     store.save_vote(&vote).await.unwrap();
     assert!(!store.is_stale());
     store.mark_stale().await.unwrap();
@@ -388,7 +388,7 @@ async fn stale_mark_survives_restart() {
 async fn force_flag_is_kept_with_later_votes() {
     let disk = SimDisk::new();
     let mut store = open(&disk, 0);
-    let vote = Vote { leader_id: LeaderId { term: 3, node_id: 1 }, committed: true };
+    let vote = Vote { leader_id: LeaderId { term: Term(3), node_id: 1 }, committed: true };
     store.record_force_flag(true).await.unwrap();
     store.save_vote(&vote).await.unwrap();
     drop(store);
@@ -471,7 +471,7 @@ trait DefaultForTest {
 
 impl DefaultForTest for Vote {
     fn default_for_test() -> Self {
-        Self { leader_id: LeaderId { term: 1, node_id: 1 }, committed: false }
+        Self { leader_id: LeaderId { term: Term(1), node_id: 1 }, committed: false }
     }
 }
 

@@ -13,6 +13,8 @@ use openraft::rt::{AsyncRuntime, OptionalSend, OptionalSync};
 use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, TokioRuntime};
 use quorate_tasks::{self as tasks, watch};
 
+use super::term::inherit_level;
+
 /// tokio's runtime with [`tasks`] and [`Random`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
@@ -35,7 +37,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tasks::spawn("openraft", future)
+        tasks::spawn("openraft", inherit_level(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -1,8 +1,16 @@
 //! The types that all parts share, and the type parameters for openraft.
+//!
+//! - `term`: terms that are unique even among copies of a cluster
+//! - `runtime`: the async runtime for openraft
+
+mod runtime;
+pub(crate) mod term;
 
 use std::fmt;
 
 use bytes::Bytes;
+
+pub use self::term::Term;
 
 /// A member as it appears in the membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +69,8 @@ openraft::declare_raft_types!(
         R = (),
         NodeId = u64,
         Node = MemberNode,
-        AsyncRuntime = super::runtime::Runtime,
+        Term = Term,
+        AsyncRuntime = runtime::Runtime,
 );
 
 /// openraft's log id.
