@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_base::config::InitialCluster;
 use quorate_base::identity::Identity;
 use quorate_raft::codec::MembershipConfig;
-use quorate_raft::log::LogStore;
+use quorate_raft::log::{Lineage, LogStore};
 use quorate_raft::peers::Peers;
 use quorate_raft::types::{MemberNode, StoredMembership};
 use quorate_raft::{Connector, ListedUrls, MemberRecords, Waiting, find_members, is_superseded};
@@ -92,7 +92,7 @@ impl InitialMembership {
             let voters = [identity.member_id.0].into();
             let members = MembershipConfig::new(vec![voters], self.members.clone());
             let members = members.expect("the voter is a member");
-            log.adopt_membership(&StoredMembership::new(None, members), None);
+            log.adopt_state(&StoredMembership::new(None, members), Lineage::default());
         }
         peers.stale_disk().set_log(log);
     }

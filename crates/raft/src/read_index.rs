@@ -127,6 +127,8 @@ impl ReadIndex {
                 .await;
         }
         let leader = leadership.leader?;
+        // A read index means nothing to a member that may have another history.
+        self.engine.replica.forks.accepted_leader()?;
         let requested = async { self.engine.peers.read_index(leader, timeout).await.ok() };
         if !self.engine.replica.log.is_majority([leader, self.engine.member_id]) {
             // This member's confirmation is not enough, so offering it would only add a round trip.

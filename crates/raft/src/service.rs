@@ -37,8 +37,8 @@ use super::membership::join::STARTING_BLANK;
 use super::network::diverged;
 use super::node::Node;
 use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
-use super::peers::{NOT_APPENDED, Peers, ReturnAddress, wire};
-use super::recovery::rejoin::rejoin_reply;
+use super::peers::{NOT_APPENDED, Peers, ReturnAddress, incarnation_in, wire};
+use super::recovery::rejoin::{check_not_forked, rejoin_reply};
 use super::replication::deferred::defer;
 use super::snapshot::receive_snapshot;
 
@@ -188,13 +188,15 @@ impl PeerService {
     ) -> Result<Response<VoteResponse>, Status> {
         let (from, running) = self.check(&request)?;
         let own = running.node.engine.replica.log.saved_vote();
-        let request =
-            wire::vote_request_from_pb(request.into_inner(), from, own).map_err(malformed)?;
+        let mut request = request.into_inner();
+        let claim =
+            wire::claim_from_pb(request.lineage.take(), request.committed).map_err(malformed)?;
+        let request = wire::vote_request_from_pb(request, from, own).map_err(malformed)?;
         let elections = &running.node.elections;
         let answer = if is_pre_vote {
-            elections.pre_vote(request).await
+            elections.pre_vote(request, &claim).await
         } else {
-            elections.vote(request).await
+            elections.vote(request, &claim).await
         };
         let answer = answer.map_err(unavailable)?;
         Ok(Response::new(wire::vote_response_to_pb(&answer)))
@@ -211,7 +213,8 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let (sender, running) = self.check_leader(&request)?;
         self.peers.health().read_briefing(request.metadata());
-        let responses = running.node.follower.serve(sender, request.into_inner());
+        let has_incarnation = incarnation_in(request.metadata()) != 0;
+        let responses = running.node.follower.serve(sender, has_incarnation, request.into_inner());
         let mut response: Response<Self::AppendStream> = Response::new(responses);
         self.peers.version().write_metadata(response.metadata_mut());
         let backlog_bytes = running.node.state.backlog_bytes();
@@ -396,7 +399,14 @@ impl Peer for PeerService {
     ) -> Result<Response<RejoinReply>, Status> {
         let from = self.identify_caller(&request, true)?;
         self.peers.mark_starting(from);
-        let last = request.into_inner().last.map(codec::log_id_from_pb);
+        let RejoinRequest { last, committed } = request.into_inner();
+        let last = last.map(codec::log_id_from_pb);
+        if let Some(running) = self.running.get() {
+            running.node.recovery.prove_leadership(last).await;
+        }
+        if let Some(log) = self.log.get() {
+            check_not_forked(&self.peers, log, from, committed)?;
+        }
         let reply = match (self.running.get(), self.log.get()) {
             (Some(running), _) => running.node.recovery.rejoin_reply_for(from, last).await?,
             (None, Some(log)) => rejoin_reply(log, self.peers.member_id()),

@@ -10,6 +10,7 @@ use quorate_storage::StorageError;
 
 use crate::digest::Subject;
 use crate::kv::write::{Changes, PendingWrites};
+use crate::level::V0_9;
 use crate::records::Layout;
 use crate::requests::RequestKey;
 use crate::stamps::{Author, NewRevision};
@@ -182,6 +183,9 @@ impl State {
         self.extend_digest(&pending.digest);
         let progress = self.progress().expect("an entry is being applied");
         pending.metadata.put(schema::POSITION, progress.encode());
+        if self.level() >= V0_9 {
+            self.leaderships.record(progress.position, &mut pending.metadata);
+        }
         self.backend.commit(pending.into_batch(Layout::at(self.level())))?;
         // Evict from the cache only after the commit. Until then, the new pairs cannot be read back from the storage.
         self.index.evict();

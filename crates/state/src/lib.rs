@@ -17,7 +17,7 @@
 //! | modules | content |
 //! |---|---|
 //! | `apply` | the path of a log entry, from its commands to the commit |
-//! | `digest` | a running hash of the entries and their changes, which members compare |
+//! | `digest`, `leaderships` | what members compare: a running hash of the entries and their changes; who wrote them |
 //! | `command`, `response`, `error` | properties of commands; results; refusals |
 //! | `limits`, `shares` | what a log entry may use; how the APIs divide the memory |
 //! | `cost` | estimates of the time and the disk space that a command needs |
@@ -50,6 +50,7 @@ mod cost;
 mod digest;
 pub mod error;
 mod kv;
+mod leaderships;
 mod lease;
 mod legacy;
 pub mod level;
@@ -96,6 +97,7 @@ pub use kv::rollback::{Difference, ROLLBACK_BYTES_MAX, RollbackPlan};
 pub use kv::txn_read::{TxnPlan, TxnRead};
 pub use kv::write::KEPT_RESPONSE_BYTES_MAX;
 pub use kv::{bulk, check, hash, history, key_range, range, txn};
+pub use leaderships::LEADERSHIPS_MAX;
 pub use lease::{Lease, LeaseExpiries};
 pub use legacy::IMPORT_LEVEL_MIN;
 pub use limits::{Limits, steps_in};
@@ -127,6 +129,7 @@ use copy::staged::Staged;
 use digest::Subject;
 use kv::range::View;
 use kv::write::{Changes, PendingWrites, WriteTxn};
+use leaderships::Leaderships;
 use lease::Leases;
 use models::all::Models;
 use mvcc::index::Index;
@@ -157,6 +160,7 @@ pub struct State {
     revision: i64,
     applied: Option<Position>,
     digest: Option<Digest>,
+    leaderships: Leaderships,
     time_unix_ms: u64,
     membership: Bytes,
     members: BTreeMap<u64, PublishMember>,

@@ -29,6 +29,7 @@ use crate::compact::pins::Pins;
 use crate::copy::staged::Staged;
 use crate::kv::event::EventKind;
 use crate::kv::partial;
+use crate::leaderships::Leaderships;
 use crate::level::Level;
 use crate::models::all::Models;
 use crate::queue_calls::QueueCalls;
@@ -78,6 +79,7 @@ impl State {
             revision,
             applied: progress.map(|progress| progress.position),
             digest: progress.and_then(|progress| progress.digest),
+            leaderships: Leaderships::read(&*backend)?,
             time_unix_ms: progress.map_or(0, |progress| progress.time_unix_ms),
             membership: backend.get(schema::MEMBERSHIP)?.unwrap_or_default(),
             members: read_members(&*backend)?,
@@ -102,7 +104,7 @@ impl State {
         })
     }
 
-    /// A state without data that has the position, the clock, the membership and the feature level of `backend`.
+    /// A state without data that has the position, leaderships, clock, membership and feature level of `backend`.
     pub fn outline(backend: &dyn Backend) -> Result<State, StorageError> {
         ensure_format(backend)?;
         let mut state = State::open(Arc::new(Memory::new()), Options { value_cache_bytes: 0 })?;
@@ -115,6 +117,7 @@ impl State {
         }
         state.membership = backend.get(schema::MEMBERSHIP)?.unwrap_or_default();
         state.cluster = read_cluster(backend)?;
+        state.leaderships = Leaderships::read(backend)?;
         Ok(state)
     }
 

@@ -8,6 +8,7 @@
 //! mcompact                                →  requested, finished        (i64 BE each)
 //! mcopy/ <n: 8 bytes BE>                  →  a chunk of the events of the next revision, see `copy/staged.rs`
 //! mdynamodb                               →  metadata of DynamoDB tables, see `models/store.rs`
+//! mleader/ <index: 8 bytes BE>            →  term, leader (8 BE each), see `leaderships`
 //! mlease/ <id: 8 bytes BE>                →  granted TTL in seconds, expiry time in ms (8 BE each)
 //! mformat                                 →  the number of this layout  (1 byte)
 //! mmember/ <id: 8 bytes BE>               →  encoded quorate.command.PublishMember
@@ -52,6 +53,8 @@ pub(super) const QUEUE_PREFIX: &[u8] = b"mqueue/";
 pub(super) const QUEUE_END: &[u8] = b"mqueue0";
 const AUTH_PREFIX: &[u8] = b"mauth/";
 const AUTH_END: &[u8] = b"mauth0";
+const LEADER_PREFIX: &[u8] = b"mleader/";
+const LEADER_END: &[u8] = b"mleader0";
 const LEASE_PREFIX: &[u8] = b"mlease/";
 const LEASE_END: &[u8] = b"mlease0";
 const MEMBER_PREFIX: &[u8] = b"mmember/";
@@ -176,6 +179,24 @@ pub(super) fn auth_pair(key: &[u8]) -> Option<(&[u8], &[u8])> {
 /// The range of all [`auth_key`]s.
 pub(super) const fn auth_keys() -> (&'static [u8], &'static [u8]) {
     (AUTH_PREFIX, AUTH_END)
+}
+
+/// The storage pair for the leadership that begins with the entry `first`.
+pub(super) fn encode_leadership(first: Position) -> StoredPair {
+    let key = [LEADER_PREFIX, &first.index.to_be_bytes()].concat();
+    (key.into(), [first.term, first.leader].map(u64::to_be_bytes).concat().into())
+}
+
+/// The inverse of [`encode_leadership`].
+pub(super) fn decode_leadership(key: &[u8], value: &[u8]) -> Option<Position> {
+    let [index] = words(key.strip_prefix(LEADER_PREFIX)?)?;
+    let [term, leader] = words(value)?;
+    Some(Position { index, term, leader })
+}
+
+/// The range of the keys of all leaderships.
+pub(super) const fn leadership_keys() -> (&'static [u8], &'static [u8]) {
+    (LEADER_PREFIX, LEADER_END)
 }
 
 /// The storage key of a lease.
@@ -336,6 +357,7 @@ pub(super) fn is_known(key: &[u8]) -> bool {
     RecordKey::of(key).is_some()
         || key.len() == RECORD_KEY_BYTES && key[0] == VALUE_PREFIX
         || [FORMAT, POSITION, MEMBERSHIP, COMPACT, CLUSTER, RETENTION].contains(&key)
+        || key.starts_with(LEADER_PREFIX)
         || key.starts_with(QUEUE_PREFIX)
         || key.starts_with(STAGED_PREFIX)
         || is_of_model(key)

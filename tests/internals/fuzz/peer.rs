@@ -18,9 +18,9 @@ use quorate::pb::quorate::command::{Command, Group, LeaseRenew, Proposal};
 use quorate::pb::quorate::peer::snapshot_frame::Body as Frame;
 use quorate::pb::quorate::peer::{
     AppendRequest, ConfirmRequest, Entry, ForwardRequest, LeaseRenewRequest,
-    LeaseTimeToLiveRequest, LogId, Membership, Node, ProposeRequest, SnapshotFooter, SnapshotFrame,
-    SnapshotHeader, SnapshotRecords, StoredMembership, TransferLeaderRequest, Vote, VoteRequest,
-    VoterSet, entry,
+    LeaseTimeToLiveRequest, Lineage, LogId, Membership, Node, ProposeRequest, SnapshotFooter,
+    SnapshotFrame, SnapshotHeader, SnapshotRecords, StoredMembership, TransferLeaderRequest, Vote,
+    VoteRequest, VoterSet, entry,
 };
 use quorate::state::{Options, Position, SnapshotReader, State};
 use quorate::storage::memory::Memory;
@@ -138,9 +138,15 @@ impl Cluster {
             previous: None,
             entries: entries.collect(),
             committed: self.log_id(5, 2),
-            comparison: None,
+            lineage: self.lineage(),
+            ..AppendRequest::default()
         }
         .encode_to_vec()
+    }
+
+    fn lineage(&self) -> Option<Lineage> {
+        let starts = [self.log_id(0, 0), self.log_id(5, 1)].into_iter().flatten().collect();
+        Some(Lineage { starts, last_index: 3 })
     }
 
     /// A snapshot stream of a state after the entry `index`.
@@ -166,6 +172,7 @@ impl Cluster {
             last_log_id: self.log_id(5, index),
             membership: Some(stored),
             revision: state.revision(),
+            lineage: self.lineage(),
         };
         let mut frames = vec![Frame::Header(header)];
         let mut footer = SnapshotFooter::default();
@@ -197,8 +204,13 @@ impl Cluster {
     fn calls(&self) -> Vec<(&'static str, Vec<Vec<u8>>)> {
         let mut poll = self.vote(4);
         poll.iter_mut().for_each(|vote| vote.committed = false);
-        let vote =
-            VoteRequest { vote: poll, last_log_id: self.log_id(5, 2), leadership_transfer: false };
+        let vote = VoteRequest {
+            vote: poll,
+            last_log_id: self.log_id(5, 2),
+            leadership_transfer: false,
+            lineage: self.lineage(),
+            committed: self.log_id(5, 1),
+        };
         let transfer = TransferLeaderRequest {
             vote: self.vote(5),
             to: self.ids[0],

@@ -154,7 +154,7 @@ fn raft_messages(lines: &mut Lines) {
         Entry { log_id, body: Some(entry::Body::Membership(membership())), checksum: None },
     ];
     let append =
-        AppendRequest { vote, previous: log_id, entries, committed: log_id, comparison: None };
+        AppendRequest { vote, previous: log_id, entries, committed: log_id, ..Default::default() };
     lines.message("append_request", &append);
     for (name, outcome) in [
         ("matched_nothing", Outcome::Matched(MaybeLogId { log_id: None })),
@@ -165,7 +165,8 @@ fn raft_messages(lines: &mut Lines) {
         let response = AppendResponse { outcome: Some(outcome), sample: None };
         lines.message(&format!("append_response_{name}"), &response);
     }
-    let asked = VoteRequest { vote, last_log_id: log_id, leadership_transfer: true };
+    let asked =
+        VoteRequest { vote, last_log_id: log_id, leadership_transfer: true, ..Default::default() };
     lines.message("vote_request", &asked);
     lines.message("vote_response", &VoteResponse { vote, last_log_id: log_id, granted: true });
     let transfer = TransferLeaderRequest { vote, to: 3, last_log_id: log_id };
@@ -185,6 +186,7 @@ fn snapshot_messages(lines: &mut Lines) {
         last_log_id: Some(LOG_ID),
         membership: Some(stored),
         revision: 1 << 40,
+        lineage: None,
     };
     let records = SnapshotRecords { sequence: 1, pairs: "\u{1}k\u{1}v".into(), checksum: 1 << 31 };
     let footer = SnapshotFooter { frames: 2, pairs: 3, checksum: 1 << 31 };
@@ -232,7 +234,7 @@ fn messages_of_level_1(lines: &mut Lines) {
     let log_id = Some(LOG_ID);
     let proposal = Some(entry::Body::Proposal("proposal".into()));
     lines.message("entry_with_checksum", &Entry { log_id, body: proposal, checksum: Some(7) });
-    lines.message("recall_request", &RejoinRequest { last: log_id });
+    lines.message("recall_request", &RejoinRequest { last: log_id, committed: None });
     let reply = RejoinReply { vote, committed: log_id, acknowledged: log_id };
     lines.message("recall_reply", &reply);
     let stored = StoredVote {

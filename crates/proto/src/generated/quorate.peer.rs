@@ -135,6 +135,21 @@ pub struct AppendRequest {
     /// Only in heartbeats.
     #[prost(message, optional, tag = "5")]
     pub comparison: ::core::option::Option<Comparison>,
+    /// Only in the first request of a stream. It has no starts if the receiver has accepted the previous heartbeat.
+    #[prost(message, optional, tag = "6")]
+    pub lineage: ::core::option::Option<Lineage>,
+    /// The sender is a sole voter that the receiver has not followed yet. So if they have forked, either may be wrong.
+    #[prost(bool, tag = "7")]
+    pub is_unconfirmed: bool,
+}
+/// Which leaders have written the sender's log. See crates/raft/src/log/lineage.rs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Lineage {
+    /// The first known entry of each recent leadership, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub starts: ::prost::alloc::vec::Vec<LogId>,
+    #[prost(uint64, tag = "2")]
+    pub last_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
@@ -202,7 +217,7 @@ pub struct MaybeLogId {
     #[prost(message, optional, tag = "1")]
     pub log_id: ::core::option::Option<LogId>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VoteRequest {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
@@ -211,6 +226,11 @@ pub struct VoteRequest {
     /// The leader requested this election, so voters do not wait for its lease to expire.
     #[prost(bool, tag = "3")]
     pub leadership_transfer: bool,
+    #[prost(message, optional, tag = "4")]
+    pub lineage: ::core::option::Option<Lineage>,
+    /// The last entry that the candidate knows to be committed.
+    #[prost(message, optional, tag = "5")]
+    pub committed: ::core::option::Option<LogId>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {
@@ -378,6 +398,9 @@ pub struct RejoinRequest {
     /// The last entry of the sender's log.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
+    /// The last entry that the sender knows to be committed. The call is refused if the receiver has committed another one.
+    #[prost(message, optional, tag = "2")]
+    pub committed: ::core::option::Option<LogId>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RejoinReply {
@@ -506,6 +529,8 @@ pub struct SnapshotHeader {
     /// The revision of the state in the records.
     #[prost(int64, tag = "4")]
     pub revision: i64,
+    #[prost(message, optional, tag = "5")]
+    pub lineage: ::core::option::Option<Lineage>,
 }
 /// Raw pairs of the storage, in key order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -152,10 +152,12 @@ impl Elections {
             self.engine.replica.log.last_log_id(),
         );
         request.leadership_transfer_from = Some(vote);
-        let message = wire::vote_request_to_pb(&request);
+        let message = wire::vote_request_to_pb(&request, &self.engine.replica.log.claim());
+        let message = &message;
         let ask = |id| async move {
             let peers = &self.engine.peers;
-            let call = peers.request_within(self.engine.election_timeout() / 2, id, message);
+            let call =
+                peers.request_within(self.engine.election_timeout() / 2, id, message.clone());
             let mut client = PeerClient::new(peers.channel(id, Traffic::Control).ok()?);
             client.pre_vote(call).await.ok()?.into_inner().granted.then_some(id)
         };

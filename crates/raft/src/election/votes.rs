@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** a member votes only for candidates whose log reaches its *minimum log id*, and campaigns only once
 //! its own log does. `recovery/rejoin.rs` determines that id. A member that has one, but an empty log, does not vote at
-//! all; see `membership/join.rs`.
+//! all; see `membership/join.rs`. Nor does a member vote for a candidate whose log contradicts its committed entries; see
+//! `replica/forks.rs`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,8 +17,10 @@ use quorate_tasks::clock;
 use super::Elections;
 use super::campaigns::pre_vote_response;
 use crate::codec;
-use crate::log::{LogStore, reaches};
+use crate::log::{Claim, LogStore, reaches};
 use crate::options::NodeOptions;
+use crate::replica::Replica;
+use crate::replica::forks::Candidate;
 use crate::types::TypeConfig;
 
 /// How often a restarted member checks whether its log has reached the minimum log id.
@@ -47,8 +50,9 @@ impl Elections {
     pub(crate) async fn vote(
         &self,
         request: VoteRequest<TypeConfig>,
+        claim: &Claim,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        if let Some(refusal) = self.refuse_vote(&request) {
+        if let Some(refusal) = self.refuse_vote(&request, claim) {
             return Ok(refusal);
         }
         self.engine.raft.vote(request).await
@@ -58,8 +62,9 @@ impl Elections {
     pub(crate) async fn pre_vote(
         &self,
         request: VoteRequest<TypeConfig>,
+        claim: &Claim,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        if let Some(refusal) = self.refuse_vote(&request) {
+        if let Some(refusal) = self.refuse_vote(&request, claim) {
             return Ok(refusal);
         }
         // A vote is being flushed, or just was. A new campaign would overtake the one that it belongs to.
@@ -75,13 +80,23 @@ impl Elections {
 
     /// Refuses a candidate that lacks entries which may be committed. A member that has joined, but has no entries yet,
     /// cannot tell which those are.
-    fn refuse_vote(&self, asked: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
-        let log = &self.engine.replica.log;
-        let min_log_id = log
-            .min_log_id()
-            .filter(|id| log.last_log_id().is_none() || !reaches(asked.last_log_id, *id))?;
+    fn refuse_vote(
+        &self,
+        asked: &VoteRequest<TypeConfig>,
+        claim: &Claim,
+    ) -> Option<VoteResponse<TypeConfig>> {
+        let Replica { log, forks, .. } = &*self.engine.replica;
+        let last = log.last_log_id();
+        let required = match forks.judge_candidate(asked, claim) {
+            // The term of one side must not disturb the other.
+            Candidate::Forked => return Some(pre_vote_response(false)),
+            Candidate::Lacking => last.max(log.min_log_id()),
+            Candidate::Eligible => Some(
+                log.min_log_id().filter(|id| last.is_none() || !reaches(asked.last_log_id, *id))?,
+            ),
+        };
         let vote = log.saved_vote().unwrap_or_else(|| codec::vote_from_pb(pb::Vote::default()));
-        Some(VoteResponse::new(vote, Some(min_log_id), false))
+        Some(VoteResponse::new(vote, required, false))
     }
 
     /// Allows this member to campaign once its log reaches the minimum log id.

@@ -5,7 +5,7 @@
 //!
 //! | a member that is taken out … | in |
 //! |---|---|
-//! | neither campaigns nor accepts a transfer, but votes and appends | `election/` |
+//! | neither campaigns nor accepts a transfer, but votes and appends unless it has forked | `election/` |
 //! | sends no entries or snapshots | `network/`, `service.rs` |
 //! | accepts no snapshot, because the majority may be the wrong side | `service.rs` |
 //! | is not promoted | `membership/changes.rs` |
@@ -46,7 +46,7 @@ impl HealthMonitor {
     pub async fn wait_taken_out(&self) -> String {
         self.engine.replica.comparison.wait_taken_out().await;
         format!(
-            "{}, so it serves no data, and only votes. Replace it, and keep its data directory: quoratectl member \
+            "{}, so it serves no data. Replace it, and keep its data directory: quoratectl member \
              replace {:x} --peer-urls=URL tells how. {MANUAL}",
             Problem::Diverged,
             self.engine.member_id
@@ -61,16 +61,23 @@ impl HealthMonitor {
             let divergence = changes.borrow_and_update().clone();
             match divergence {
                 Some(Divergence::Found { majority, index, last_equal_index }) => {
-                    if self.engine.replica.comparison.is_taken_out() {
-                        self.step_down(&majority).await;
-                    }
-                    self.record_divergence(true).await;
+                    self.take_out(&majority).await;
                     let majority = self.describe(&majority).await;
                     tracing::error!(
                         majority,
                         index,
                         last_equal_index,
                         "{}. {MANUAL}",
+                        Problem::Diverged
+                    );
+                }
+                Some(Divergence::Forked { leader, index }) => {
+                    self.take_out(&[leader]).await;
+                    let leader = self.describe(&[leader]).await;
+                    tracing::error!(
+                        leader,
+                        index,
+                        "{}: it has committed other entries than the leader. {MANUAL}",
                         Problem::Diverged
                     );
                 }
@@ -115,6 +122,14 @@ impl HealthMonitor {
                 "members have different data: {which}. {MANUAL}"
             );
         }
+    }
+
+    /// Acts on the finding that this member differs from the `majority`.
+    async fn take_out(&self, majority: &[u64]) {
+        if self.engine.replica.comparison.is_taken_out() {
+            self.step_down(majority).await;
+        }
+        self.record_divergence(true).await;
     }
 
     /// Gives up the leadership, if this member has it, in favour of one of the `majority`.

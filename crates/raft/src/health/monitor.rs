@@ -91,7 +91,9 @@ impl Checker {
             || is_cut_off
             || (is_leaderless && engine.members().len() > 1);
 
-        let is_spare = has_leader && briefing.is_some_and(|briefing| briefing.is_spare);
+        // A member that has forked follows no leader, but still gets its briefings.
+        let is_briefed = has_leader || (health.has(Problem::Diverged) && !view.follows_minority());
+        let is_spare = is_briefed && briefing.is_some_and(|briefing| briefing.is_spare);
         let needs_repair = health.has(Problem::Damaged) || health.has(Problem::Diverged);
         let may_leave = needs_repair && is_spare && !view.is_leader();
         self.spare_for = if may_leave { self.spare_for + interval } else { Duration::ZERO };

@@ -10,7 +10,8 @@ use std::ops::Range;
 
 use openraft::EntryPayload;
 
-use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
+use super::lineage::Lineage;
+use crate::types::{Entry, LogId, StoredMembership, Vote};
 
 /// The newest entries are kept in memory up to this total size, regardless of their number. Followers that keep up need
 /// no older entries. Slower followers get older entries from the log's files, usually through the page cache.
@@ -41,8 +42,10 @@ pub(super) struct LogCache {
     entries: VecDeque<Entry>,
     bytes: usize,
     bytes_max: usize,
-    /// The last log id of each leader in the retained log.
-    leaders: VecDeque<LogId>,
+    /// The leaders of the log, which ends with `last`. It reaches back beyond `purged`.
+    pub(super) lineage: Lineage,
+    /// The leaders of the state when it was last opened or installed.
+    state_lineage: Lineage,
     /// The memberships in the retained log, plus the last membership from before the retained log.
     memberships: Vec<StoredMembership>,
 }
@@ -61,7 +64,8 @@ impl LogCache {
             entries: VecDeque::new(),
             bytes: 0,
             bytes_max,
-            leaders: VecDeque::new(),
+            lineage: Lineage::default(),
+            state_lineage: Lineage::default(),
             memberships: Vec::new(),
         }
     }
@@ -89,16 +93,17 @@ impl LogCache {
     /// Appends an entry and returns its membership, if it contains one. `Err` contains the index that was expected.
     pub(super) fn push(&mut self, entry: Entry) -> Result<Option<StoredMembership>, u64> {
         let log_id = entry.log_id;
+        let is_first = self.is_empty();
         // An empty log may begin at any later index, as after a snapshot. Otherwise there must be no gap.
-        if self.is_empty() && log_id.index >= self.next_index() {
+        if is_first && log_id.index >= self.next_index() {
             self.first_index = log_id.index;
         } else if log_id.index != self.next_index() {
             return Err(self.next_index());
         }
         self.last = Some(log_id);
-        match self.leaders.back_mut() {
-            Some(leader) if leader.leader_id == log_id.leader_id => *leader = log_id,
-            _ => self.leaders.push_back(log_id),
+        self.lineage.push(log_id);
+        if is_first {
+            self.connect_lineage();
         }
         let membership = match &entry.payload {
             EntryPayload::Membership(membership) => {
@@ -147,29 +152,39 @@ impl LogCache {
         if index <= self.first_index {
             // No entry is left.
             self.last = self.purged;
-            self.leaders.clear();
             self.first_index = self.next_index();
         } else if index < self.next_index() {
-            // Find the leader that wrote the new last entry: the first leader whose entries reach `index - 1`.
-            let at = self.leaders.partition_point(|leader| leader.index < index - 1);
-            let leader_id = self.leaders[at].leader_id;
-            self.leaders.truncate(at);
-            let last = LogId::new(leader_id, index - 1);
-            self.leaders.push_back(last);
-            self.last = Some(last);
+            self.last = self.lineage.at(index - 1);
         }
+        self.lineage.truncate(self.next_index());
+        self.connect_lineage();
         let next_index = self.next_index();
         self.memberships.retain(|stored| index_of(stored) < next_index);
         self.memberships.last().cloned().unwrap_or_default()
     }
 
-    /// Adopts the `membership` of a state that contains every entry up to `applied`. The log's own memberships up to
-    /// that entry are discarded, because they may be outdated or may never have been committed.
-    pub(super) fn adopt_membership(
-        &mut self,
-        membership: StoredMembership,
-        applied: Option<LogId>,
-    ) {
+    /// Makes the lineage end with the log, and reach back as far as anything is known of this log's history.
+    fn connect_lineage(&mut self) {
+        if self.lineage.last() != self.last {
+            self.lineage = Lineage::of(self.last);
+        }
+        self.lineage.prepend(&Lineage::of(self.purged));
+        self.lineage.prepend(&self.state_lineage);
+        self.lineage.forget_old(self.first_index);
+    }
+
+    /// The lineage that leads to the last committed entry. That is the log's, except while a snapshot replaces the log.
+    pub(super) fn history(&self) -> &Lineage {
+        let is_in_log = self.committed.is_none_or(|id| self.lineage.at(id.index) == Some(id));
+        if is_in_log { &self.lineage } else { &self.state_lineage }
+    }
+
+    /// Adopts the `membership` and the `lineage` of a state. The log's own memberships up to the state's last entry are
+    /// discarded, because they may be outdated or may never have been committed.
+    pub(super) fn adopt_state(&mut self, membership: StoredMembership, lineage: Lineage) {
+        let applied = lineage.last();
+        self.state_lineage = lineage;
+        self.connect_lineage();
         // After a crash, the log may not know yet that its last entries are committed.
         self.committed = self.committed.max(applied);
         let applied = applied.map_or(0, |applied| applied.index);
@@ -231,9 +246,7 @@ impl LogCache {
         while self.entries.front().is_some_and(|entry| entry.log_id.index < next) {
             self.pop_front();
         }
-        while self.leaders.front().is_some_and(|leader| leader.index < next) {
-            self.leaders.pop_front();
-        }
+        self.connect_lineage();
         // Keep the last purged membership, which is in effect at the start of the retained log.
         let purged_count = self.memberships.partition_point(|stored| index_of(stored) < next);
         self.memberships.drain(..purged_count.saturating_sub(1));
@@ -253,71 +266,16 @@ impl LogCache {
         self.entries.range(start..end).take_while(fits).cloned().collect()
     }
 
-    /// Returns a log id among `claimed` that contradicts the committed log, meaning that the log has or had a different
-    /// entry at that index.
-    ///
-    /// Entry 0 is ignored, because each member of a new cluster writes its own.
-    pub(super) fn conflicting_log_id(
-        &self,
-        mut claimed: impl Iterator<Item = LogId>,
-    ) -> Option<LogId> {
-        let committed = self.committed?.index;
-        claimed.find(|claimed| {
-            let is_past = claimed.index > 0 && claimed.index <= committed;
-            is_past && !self.may_contain(*claimed)
-        })
-    }
-
     /// Whether a leader's log contains this member's last committed entry. The leader is sending the entries after
     /// `prev`, up to `last`. Assumes that none of the sent entries contradicts the committed log.
     pub(super) fn is_committed_in(&self, prev: Option<LogId>, last: Option<LogId>) -> bool {
         let Some(committed) = self.committed else { return true };
         match prev.filter(|prev| prev.index >= committed.index) {
             // If both logs have `prev`, they also share all earlier entries.
-            Some(prev) => prev.index < self.next_index() && self.may_contain(prev),
+            Some(prev) => self.lineage.at(prev.index) == Some(prev),
             // Otherwise the committed entry must be among those that are sent.
             None => last.is_some_and(|last| last.index >= committed.index),
         }
-    }
-
-    /// Returns the index of a committed entry that a snapshot contradicts. There are two cases: the snapshot ends at
-    /// that index, but with a different entry; or the entry is a membership change that the snapshot should include but
-    /// lacks.
-    pub(super) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
-        let last = meta.last_log_id?;
-        let end = last.index.min(self.committed?.index);
-        let newest = index_of(&meta.last_membership);
-        let mut memberships = self.memberships.iter().map(index_of);
-        let missing = memberships.find(|index| (newest + 1..=end).contains(index));
-        missing.or_else(|| Some(self.conflicting_log_id([last].into_iter())?.index))
-    }
-
-    /// Whether `id` is in the log, or may have been before it was purged.
-    pub(super) fn may_contain(&self, id: LogId) -> bool {
-        // Only the last purged id is known. An earlier entry cannot be from a later leader.
-        if let Some(purged) = self.purged.filter(|purged| id.index <= purged.index) {
-            return if id.index == purged.index {
-                id == purged
-            } else {
-                id.leader_id <= purged.leader_id
-            };
-        }
-        let at = self.leaders.partition_point(|leader| leader.index < id.index);
-        // An entry that is not in the log yet is not a contradiction.
-        self.leaders.get(at).is_none_or(|leader| leader.leader_id == id.leader_id)
-    }
-
-    /// The last log id of each leader within `first..=last`.
-    pub(super) fn leaders(&self, first: LogId, last: LogId) -> Vec<LogId> {
-        let mut found = Vec::new();
-        for leader in self.leaders.iter().filter(|leader| leader.index >= first.index) {
-            if leader.index >= last.index {
-                found.push(LogId::new(leader.leader_id, last.index));
-                break;
-            }
-            found.push(*leader);
-        }
-        found
     }
 
     fn pop_front(&mut self) {

@@ -2,17 +2,21 @@
 //!
 //! - `store`: openraft's log storage on top of the write-ahead log.
 //! - `cache`: the newest entries and the log's bounds, in memory.
+//! - `lineage`: which leader wrote each entry, including purged ones.
 //! - `flush_times`: how long flushes take.
 //! - `pins`: retains log for members that are receiving a snapshot.
 //! - `PurgePoint`: which followers need a snapshot because the log was purged.
 
 mod cache;
 mod flush_times;
+mod lineage;
 mod pins;
 mod store;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+pub use lineage::Lineage;
+pub(crate) use lineage::{Claim, Contradiction};
 pub(crate) use pins::{LogPins, SnapshotTransfer};
 pub use store::LogStore;
 

@@ -22,8 +22,9 @@ use quorate_wal::{self as wal, Callback, Kind, Op, Record, Wal, WalError};
 
 use super::cache::{LogCache, entry_bytes};
 use super::flush_times::FlushTimes;
+use super::lineage::{Claim, Contradiction, Lineage};
 use crate::codec;
-use crate::types::{Entry, LogId, SnapshotMeta, StoredMembership, Term, TypeConfig, Vote};
+use crate::types::{Entry, LogId, StoredMembership, Term, TypeConfig, Vote};
 
 /// The maximum size of log entries in memory. Older ones are read from disk.
 const LOG_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -279,11 +280,10 @@ impl LogStore {
         self.inner.cache.lock().membership()
     }
 
-    /// Adopts the `membership` of a state that contains every entry up to `applied`. If the state came from a snapshot,
-    /// that membership was never in this log.
-    pub fn adopt_membership(&self, membership: &StoredMembership, applied: Option<LogId>) {
+    /// Adopts the `membership` and the `lineage` of a state. If that came from a snapshot, they were never in this log.
+    pub fn adopt_state(&self, membership: &StoredMembership, lineage: Lineage) {
         if membership.nodes().next().is_some() {
-            self.inner.cache.lock().adopt_membership(membership.clone(), applied);
+            self.inner.cache.lock().adopt_state(membership.clone(), lineage);
         }
     }
 
@@ -313,14 +313,25 @@ impl LogStore {
         membership.is_some_and(|membership| membership.log_id().is_some_and(|at| at.index > 0))
     }
 
-    /// Returns the first of a leader's `claimed` log ids that contradicts this member's committed log.
-    pub(crate) fn conflicting_log_id(&self, claimed: impl Iterator<Item = LogId>) -> Option<LogId> {
-        self.inner.cache.lock().conflicting_log_id(claimed)
+    /// What this member tells others about its history.
+    pub(crate) fn claim(&self) -> Claim {
+        let cache = self.inner.cache.lock();
+        Claim { lineage: cache.history().clone(), committed: cache.committed }
     }
 
-    /// Whether `id` is in the log, may have been before it was purged, or is beyond its end.
-    pub(crate) fn may_contain(&self, id: LogId) -> bool {
-        self.inner.cache.lock().may_contain(id)
+    /// A committed entry that another member contradicts with its `claim`, or with further `ids` from its log.
+    pub(crate) fn contradiction(
+        &self,
+        claim: &Claim,
+        ids: impl Iterator<Item = LogId>,
+    ) -> Option<Contradiction> {
+        let cache = self.inner.cache.lock();
+        cache.history().contradiction(cache.committed?, claim, ids)
+    }
+
+    /// The id of the entry at `index`, if the log has that entry, or still knows who wrote it.
+    pub(crate) fn id_at(&self, index: u64) -> Option<LogId> {
+        self.inner.cache.lock().lineage.at(index)
     }
 
     /// Whether the leader that sent `request` has the last entry that is committed here. Assumes that the request does
@@ -331,11 +342,6 @@ impl LogStore {
     ) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id);
         self.inner.cache.lock().is_committed_in(request.prev_log_id, last)
-    }
-
-    /// The index of a committed entry that a snapshot with `meta` contradicts.
-    pub(crate) fn conflict_with_snapshot(&self, meta: &SnapshotMeta) -> Option<u64> {
-        self.inner.cache.lock().conflict_with_snapshot(meta)
     }
 
     /// The last purged index, if any.

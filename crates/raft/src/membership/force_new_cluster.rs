@@ -158,7 +158,7 @@ async fn peer_status(
     if have_leader.contains(&true) {
         return PeerStatus::HasLeader;
     }
-    let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb) };
+    let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb), committed: None };
     let is_missing = |entry| !reaches(last, codec::log_id_from_pb(entry));
     match peers.rejoin(member, request, peers.timeouts().join()).await {
         Ok(reply) if reply.committed.is_some_and(is_missing) => PeerStatus::Ahead,

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt, stream};
@@ -13,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_base::limits;
-use quorate_proto::quorate::peer::{AppendRequest, AppendResponse};
+use quorate_proto::quorate::peer::{self as pb, AppendRequest, AppendResponse};
 use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -112,11 +113,11 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             let requests = encode_appends(input, Arc::clone(&in_flight), window);
             let announcer = Arc::clone(&self.announcer);
             let target = self.target;
-            let is_heartbeat = self.appends == Traffic::Control;
-            let mut comparison =
-                is_heartbeat.then(|| self.comparison.request_for(target)).flatten();
-            let requests = requests
-                .map(move |request| AppendRequest { comparison: comparison.take(), ..request });
+            let mut opening = Some(self.opening());
+            let requests = requests.map(move |request| match opening.take() {
+                Some(opening) => opening.add_to(request),
+                None => request,
+            });
             let requests = read_ahead(requests, move |request| announcer.after(target, request));
             let mut call = self.peers.request(self.target, requests);
             self.peers.health().write_briefing(self.target, call.metadata_mut());
@@ -145,7 +146,48 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
     }
 }
 
+/// What only the first request of a stream says.
+struct Opening {
+    comparison: Option<pb::Comparison>,
+    lineage: pb::Lineage,
+    is_unconfirmed: bool,
+}
+
+impl Opening {
+    fn add_to(self, request: AppendRequest) -> AppendRequest {
+        let Opening { comparison, lineage, is_unconfirmed } = self;
+        AppendRequest { comparison, lineage: Some(lineage), is_unconfirmed, ..request }
+    }
+}
+
 impl NetworkClient {
+    fn opening(&self) -> Opening {
+        let is_heartbeat = self.appends == Traffic::Control;
+        // Each heartbeat is a stream of its own, and a lineage can have 25 KB.
+        let is_known = self.is_accepted.swap(false, Relaxed) && is_heartbeat;
+        let lineage = (!is_known).then(|| wire::lineage_to_pb(&self.log.claim().lineage));
+        Opening {
+            comparison: is_heartbeat.then(|| self.comparison.request_for(self.target)).flatten(),
+            lineage: lineage.unwrap_or_default(),
+            is_unconfirmed: self.peers.stale_disk().is_suspect_beside(&self.log, self.target),
+        }
+    }
+
+    /// Decodes `response`, and records what it says about the member.
+    fn read_response(
+        &self,
+        response: AppendResponse,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let result =
+            wire::append_result_from_pb(response).map_err(|error| NetworkError::new(&error))?;
+        self.is_accepted.store(result.is_ok(), Relaxed);
+        if let Some(answer) = response.sample {
+            self.comparison.record_answer(self.target, answer);
+            self.peers.stale_disk().record_applied(&self.log, self.target, answer.index);
+        }
+        Ok(result)
+    }
+
     /// Records the failure of a stream with these appends `in_flight`, and converts its error.
     fn stream_failed(
         &self,
@@ -294,10 +336,7 @@ impl AppendResponses<'_> {
                     }
                     self.channel.record_answer();
                     self.client.succeeded();
-                    if let Some(answer) = response.sample {
-                        self.client.comparison.record_answer(self.client.target, answer);
-                    }
-                    let result = append_result(response);
+                    let result = self.client.read_response(response);
                     // Heartbeats do not pin the log, and the leader's majority may depend on them.
                     if let Ok(Ok(Some(matched))) = &result
                         && !acknowledged.is_some_and(|append| append.is_probe)
@@ -313,11 +352,12 @@ impl AppendResponses<'_> {
                 }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) if is_refusal(&status) => {
-                    let NetworkClient { peers, target, .. } = self.client;
+                    let NetworkClient { peers, target, comparison, .. } = self.client;
                     peers.log_problem(*target, "a member refuses to append", status.message());
                     if status.code() == tonic::Code::FailedPrecondition {
-                        // The follower has committed a conflicting entry; see `Follower::reject_conflicting_history`.
+                        // The follower has committed a conflicting entry; see `replica/forks.rs`.
                         peers.stale_disk().report_conflict(*target);
+                        comparison.record_contradiction(*target);
                     }
                     return Some(Err(Unreachable::new(&status).into()));
                 }
@@ -344,12 +384,6 @@ fn no_acknowledgement() -> tonic::Status {
 
 fn too_slow() -> tonic::Status {
     tonic::Status::aborted("the member is too far behind and needs a snapshot")
-}
-
-fn append_result(
-    response: AppendResponse,
-) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-    wire::append_result_from_pb(response).map_err(|error| NetworkError::new(&error).into())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! - `failed_transfers`: whether the next snapshot is sent as files or as records
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::RaftNetworkFactory;
@@ -18,7 +19,7 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 
 use self::failed_transfers::FailedTransfers;
 use super::election::campaigns::Campaigns;
-use super::log::PurgePoint;
+use super::log::{LogStore, PurgePoint};
 use super::peers::health::Problem;
 use super::peers::{PeerChannel, Peers, Traffic, failure_reason, wire};
 use super::recovery::regression::ConflictReporter;
@@ -43,6 +44,7 @@ const NO_ACKNOWLEDGEMENT: &str = "the member does not acknowledge appends";
 
 /// Creates openraft's clients.
 pub(crate) struct Network {
+    log: LogStore,
     peers: Arc<Peers>,
     comparison: Arc<Comparison>,
     purge_point: Arc<PurgePoint>,
@@ -61,6 +63,7 @@ impl Network {
         announcer: &Arc<Announcer>,
     ) -> Self {
         Network {
+            log: replica.log.clone(),
             peers: Arc::clone(&replica.peers),
             comparison: Arc::clone(&replica.comparison),
             purge_point: Arc::clone(purge_point),
@@ -78,6 +81,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &MemberNode) -> NetworkClient {
         self.peers.update(std::iter::once((target, node.peer_urls.as_slice())));
         NetworkClient {
+            log: self.log.clone(),
             peers: Arc::clone(&self.peers),
             comparison: Arc::clone(&self.comparison),
             purge_point: Arc::clone(&self.purge_point),
@@ -88,6 +92,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             metrics: self.peers.metrics_of(target),
             appends: Traffic::Log,
+            is_accepted: AtomicBool::new(false),
         }
     }
 
@@ -98,6 +103,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// A client for one member. openraft creates new clients for each leadership and each vote, so they own no connection.
 pub(crate) struct NetworkClient {
+    log: LogStore,
     peers: Arc<Peers>,
     comparison: Arc<Comparison>,
     purge_point: Arc<PurgePoint>,
@@ -109,6 +115,8 @@ pub(crate) struct NetworkClient {
     metrics: Arc<PeerMetrics>,
     /// The link for this client's appends, which are either entries or heartbeats.
     appends: Traffic,
+    /// Whether the member has accepted the previous stream of appends, and so has checked this leader's lineage.
+    is_accepted: AtomicBool,
 }
 
 fn client_on(channel: PeerChannel) -> PeerClient<PeerChannel> {

@@ -24,8 +24,8 @@ impl NetworkClient {
         let mut client = client_on(self.channel(Traffic::Control)?);
         // A vote waits for the voter's disk, whereas a pre-vote is not saved.
         let timeout = option.hard_ttl() * if pre_vote { 1 } else { FLUSH_TIMEOUT_FACTOR };
-        let call =
-            self.peers.request_within(timeout, self.target, wire::vote_request_to_pb(&request));
+        let message = wire::vote_request_to_pb(&request, &self.log.claim());
+        let call = self.peers.request_within(timeout, self.target, message);
         let response = if pre_vote { client.pre_vote(call).await } else { client.vote(call).await };
         match response {
             Ok(response) => {

@@ -101,11 +101,8 @@ impl Node {
         let skip_entry = options.skip_entry.as_ref();
         let machine = StateMachine::open(Arc::clone(&replica), &entry_status, skip_entry).await?;
         let versions = Arc::clone(&peers);
-        let raft = with_level(
-            move || versions.level(),
-            Raft::new(member_id, config, network, log, machine),
-        )
-        .await;
+        let start = Box::pin(Raft::new(member_id, config, network, log, machine));
+        let raft = with_level(move || versions.level(), start).await;
         let raft = raft.map_err(|fatal| StartError(fatal.to_string()))?;
         let recovered = raft.with_raft_state(|state| state.membership_state.effective().clone());
         let recovered = recovered.await.map_err(|fatal| StartError(fatal.to_string()))?;

@@ -39,7 +39,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -50,6 +50,7 @@ use quorate_state::level::{FLOOR, Level, release_of};
 use quorate_tasks::clock;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
+use crate::log::Contradiction;
 use crate::types::MemberRole;
 pub use channel::MeteredBody;
 pub(crate) use channel::PeerChannel;
@@ -435,16 +436,38 @@ impl Peers {
         self.version.write_metadata(metadata);
     }
 
-    /// Refuses a log or snapshot from `leader` because it contradicts the entry that this member has committed at
-    /// `index`. Logs the reason, in which `message` names what was refused.
-    pub(crate) fn refuse_history(&self, leader: u64, message: &str, index: u64) -> tonic::Status {
+    /// Logs that `member` has committed another entry at `index` than this member, and returns the message.
+    pub(crate) fn report_fork(&self, member: u64, index: u64) -> String {
         let text = format!(
-            "the {message} of the leader {leader:x} contradicts this member's committed entry {index}: it belongs to \
-             another incarnation of this cluster. No data was changed. Find out which members lost their data"
+            "the history of member {member:x} has forked from that of member {:x}: they have committed different \
+             entries, and exchange neither votes nor data. Does one of them run on a volume from a copy of the \
+             cluster? See \"Members have different data\" in docs/troubleshooting.md",
+            self.member_id
         );
-        self.version.log_refusal(leader, &text);
+        self.metrics.forks_seen.fetch_add(1, Ordering::Relaxed);
+        self.log_problem(
+            member,
+            "a member has another history",
+            &format!("at entry {index}, {text}"),
+        );
+        text
+    }
+
+    /// Refuses the entries or the snapshot of `leader`, and logs why.
+    pub(crate) fn refuse_history(&self, leader: u64, found: Contradiction) -> tonic::Status {
+        let Contradiction { index, is_fork } = found;
+        let text = if is_fork {
+            self.report_fork(leader, index)
+        } else {
+            let text = format!(
+                "the log of the leader {leader:x} lacks the entry {index}, which member {:x} has committed. No data \
+                 was changed. Find out which members have lost their data",
+                self.member_id
+            );
+            self.version.log_refusal(leader, &text);
+            text
+        };
         self.stale_disk.report_conflict(leader);
-        self.foreign_leaders.record_conflict(leader, index, clock::now());
         let mut status = tonic::Status::failed_precondition(text);
         status.metadata_mut().insert(CONFLICTING_HISTORY, MetadataValue::from_static("1"));
         status
@@ -482,9 +505,6 @@ impl Peers {
         }
         self.version.check(from, metadata)?;
         self.stale_disk.check(from, is_leader)?;
-        if is_leader {
-            self.foreign_leaders.record_own_leader(from);
-        }
         self.contacted_by(from);
         if let Some(metrics) = self.known_metrics_of(from) {
             metrics.set_reachable();

@@ -6,11 +6,16 @@
 //! made, and this member's log has no record of them. If this member kept running, it would elect itself again,
 //! acknowledge writes that the other members later overwrite, and serve reads from the old copy.
 //!
+//! A learner's conflicting entries prove nothing if it has applied an entry that this process wrote as the leader. Then
+//! the learner's disk has been replaced.
+//!
 //! **Invariant:** a call that proves the disk to be old is refused before Raft sees it, and this member stops. The
 //! reason is recorded in the member's log, so that the member does not lead again after a restart.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use quorate_tasks::watch;
 use tonic::{Code, Status};
 
@@ -32,11 +37,14 @@ pub struct StaleDisk {
     /// Set before the member takes part in the cluster, if it has data.
     log: OnceLock<LogStore>,
     evidence: watch::Sender<Option<String>>,
+    /// The members that have applied an entry which this process wrote as the leader.
+    followers: Mutex<BTreeSet<u64>>,
 }
 
 impl StaleDisk {
     pub(super) fn new(member_id: u64) -> StaleDisk {
-        StaleDisk { member_id, log: OnceLock::new(), evidence: watch::Sender::new(None) }
+        let evidence = watch::Sender::new(None);
+        StaleDisk { member_id, log: OnceLock::new(), evidence, followers: Mutex::default() }
     }
 
     /// Starts comparing callers with the members in `log`.
@@ -64,13 +72,27 @@ impl StaleDisk {
         Err(Status::new(Code::FailedPrecondition, text))
     }
 
+    /// Records that `member` follows this leader, and has applied the entry of `log` at `index`.
+    pub(crate) fn record_applied(&self, log: &LogStore, member: u64, index: u64) {
+        let writer = log.id_at(index).map(|entry| entry.leader_id);
+        if log.saved_vote().is_some_and(|vote| Some(vote.leader_id) == writer) {
+            self.followers.lock().insert(member);
+        }
+    }
+
+    /// Whether a conflict with `member` would prove that this disk is old.
+    pub(crate) fn is_suspect_beside(&self, log: &LogStore, member: u64) -> bool {
+        log.is_sole_voter(self.member_id) && !self.followers.lock().contains(&member)
+    }
+
     /// Records that `member` has committed a different entry than this member at the same index. A learner of a sole
     /// voter cannot do that, because it gets all its entries from that voter. So if this log lists `member` as a
     /// learner, `member` has since been promoted, and this disk is old.
     pub(crate) fn report_conflict(&self, member: u64) {
         let is_learner = |log: &LogStore| {
             let membership = log.membership().unwrap_or_default();
-            log.is_sole_voter(self.member_id) && membership.membership().get_node(&member).is_some()
+            self.is_suspect_beside(log, member)
+                && membership.membership().get_node(&member).is_some()
         };
         if self.log.get().is_some_and(is_learner) {
             self.set_evidence(&format!(

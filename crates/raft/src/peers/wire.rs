@@ -10,6 +10,7 @@ use prost::Message;
 use quorate_proto::quorate::peer as pb;
 
 use crate::codec::{self, CodecError};
+use crate::log::{Claim, Lineage};
 use crate::types::{LeaderTerm, LogId, TypeConfig, Vote};
 
 /// An upper bound for terms and indexes that no real cluster reaches. Without a bound, a member could accept the
@@ -43,6 +44,27 @@ pub(crate) fn leader_vote_from_pb(vote: Option<pb::Vote>, from: u64) -> Result<V
         return Err(CodecError::Invalid("the vote is not the sender's own as a leader"));
     }
     Ok(vote)
+}
+
+pub(crate) fn lineage_to_pb(lineage: &Lineage) -> pb::Lineage {
+    pb::Lineage {
+        starts: lineage.recent_starts().iter().map(codec::log_id_to_pb).collect(),
+        last_index: lineage.last().map_or(0, |last| last.index),
+    }
+}
+
+/// Decodes and validates what a member says about its history.
+pub(crate) fn claim_from_pb(
+    lineage: Option<pb::Lineage>,
+    committed: Option<pb::LogId>,
+) -> Result<Claim, CodecError> {
+    let pb::Lineage { starts, last_index } = lineage.unwrap_or_default();
+    let starts = starts.into_iter().map(log_id_from_pb).collect::<Result<_, _>>()?;
+    let lineage = Lineage::new(starts, number_from_pb(last_index)?);
+    Ok(Claim {
+        lineage: lineage.ok_or(CodecError::Invalid("the leaderships are out of order"))?,
+        committed: committed.map(log_id_from_pb).transpose()?,
+    })
 }
 
 /// Checks that the entries are consecutive and start right after `previous`. Also checks that their terms never
@@ -85,7 +107,7 @@ pub(crate) fn append_request_to_pb(request: AppendEntriesRequest<TypeConfig>) ->
         previous: request.prev_log_id.as_ref().map(codec::log_id_to_pb),
         entries: request.entries.iter().map(entry).collect(),
         committed: request.leader_commit.as_ref().map(codec::log_id_to_pb),
-        comparison: None,
+        ..pb::AppendRequest::default()
     }
 }
 
@@ -156,11 +178,17 @@ pub(crate) fn append_result_from_pb(
     })
 }
 
-pub(crate) fn vote_request_to_pb(request: &VoteRequest<TypeConfig>) -> pb::VoteRequest {
+/// Encodes the `request` of a candidate that has the history of `claim`.
+pub(crate) fn vote_request_to_pb(
+    request: &VoteRequest<TypeConfig>,
+    claim: &Claim,
+) -> pb::VoteRequest {
     pb::VoteRequest {
         vote: Some(codec::vote_to_pb(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_pb),
         leadership_transfer: request.leadership_transfer_from.is_some(),
+        lineage: Some(lineage_to_pb(&claim.lineage)),
+        committed: claim.committed.as_ref().map(codec::log_id_to_pb),
     }
 }
 
@@ -262,8 +290,7 @@ mod tests {
             vote: Some(pb::Vote { term: 5, candidate: LEADER, committed: true }),
             previous: previous.map(|(term, index)| pb::LogId { term, leader: LEADER, index }),
             entries: entries.iter().map(entry).collect(),
-            committed: None,
-            comparison: None,
+            ..pb::AppendRequest::default()
         }
     }
 
@@ -329,8 +356,8 @@ mod tests {
         let transfer_from = |term, leadership_transfer| {
             let sent = pb::VoteRequest {
                 vote: vote(term, 9, false),
-                last_log_id: None,
                 leadership_transfer,
+                ..Default::default()
             };
             vote_request_from_pb(sent, 9, leader).unwrap().leadership_transfer_from
         };

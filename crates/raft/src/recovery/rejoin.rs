@@ -7,6 +7,8 @@
 //! entries becomes the restarted member's *minimum log id*. The member votes only for candidates whose log reaches this
 //! id. Every restarted member runs the check, so there is no need to know which disks were restored.
 //!
+//! Replies of members that have forked from this one do not count; see `replica/forks.rs`.
+//!
 //! **Invariant:** a member votes only for candidates whose log reaches its minimum log id, and campaigns only once its
 //! own log reaches that id. The minimum log id is stored with the vote, so it survives restarts.
 //! `election/votes.rs` enforces the rule.
@@ -27,18 +29,19 @@ use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
 use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
-use quorate_proto::quorate::peer::{RejoinReply, RejoinRequest};
+use quorate_proto::quorate::command::Proposal;
+use quorate_proto::quorate::peer::{self as pb, RejoinReply, RejoinRequest};
 use quorate_state::State;
-use quorate_state::level::Level;
+use quorate_state::level::{FLOOR, Level};
 use quorate_tasks::clock;
 use tonic::{Code, Status};
 
 use super::Recovery;
-use crate::codec;
-use crate::log::{LogStore, reaches};
+use crate::log::{Claim, Lineage, LogStore, reaches};
 use crate::options::StartError;
 use crate::peers::{Peers, remedy};
-use crate::types::{LogId, StoredMembership, Term, Vote};
+use crate::types::{LogId, ProposalBytes, StoredMembership, Term, Vote};
+use crate::{codec, proposal};
 
 /// The delay before a restarting member retries unanswered requests.
 const REJOIN_RETRY: Duration = Duration::from_millis(20);
@@ -70,19 +73,19 @@ pub async fn rejoin_check(
         skip_terms(log, me, state.level()).await.map_err(|error| failed(&error))?;
     }
     let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != me);
-    let replies = request_replies(peers, log.last_log_id(), others.collect(), timeout).await;
+    let replies = request_replies(peers, log, others.collect(), timeout).await;
     save_replies(log, &replies).await.map_err(|error| failed(&error))
 }
 
-/// Returns the newest membership in `log` or `state`. Also passes the state's membership to `log`, because the log has
-/// no entry for a membership that arrived in a snapshot.
+/// Returns the newest membership in `log` or `state`. Also passes the state's membership and lineage to `log`, which has
+/// no entries for what arrived in a snapshot.
 ///
 /// # Errors
 /// If the state's membership cannot be decoded.
 pub fn newest_membership(log: &LogStore, state: &State) -> Result<StoredMembership, StartError> {
     let applied = codec::decode_stored_membership(state.membership());
     let applied = applied.map_err(|error| StartError(error.to_string()))?;
-    log.adopt_membership(&applied, state.applied().map(codec::log_id_of));
+    log.adopt_state(&applied, Lineage::of_state(state));
     Ok(log.membership().unwrap_or(applied))
 }
 
@@ -103,25 +106,35 @@ async fn skip_terms(log: &LogStore, me: u64, level: Level) -> io::Result<()> {
 /// Repeats the requests until all members have responded or `timeout` has passed.
 async fn request_replies(
     peers: &Peers,
-    last: Option<LogId>,
+    log: &LogStore,
     mut silent: BTreeSet<u64>,
     timeout: Duration,
 ) -> Vec<RejoinReply> {
     let deadline = clock::now() + timeout;
     let mut replies = Vec::new();
     let mut preliminary = BTreeMap::new();
+    let request = RejoinRequest {
+        last: log.last_log_id().as_ref().map(codec::log_id_to_pb),
+        committed: log.committed().as_ref().map(codec::log_id_to_pb),
+    };
     loop {
         let left = deadline.saturating_duration_since(clock::now());
         let requests = silent.iter().map(|other| async {
-            let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb) };
-            (*other, peers.rejoin(*other, request, left).await)
+            let reply = peers.rejoin(*other, request, left).await;
+            let check = |reply: RejoinReply| {
+                check_not_forked(peers, log, *other, reply.committed).map(|()| reply)
+            };
+            (*other, reply.and_then(check))
         });
         for (other, answer) in join_all(requests).await {
             match answer {
                 Ok(reply) => replies.push(reply),
                 // Unless the other member refuses this one, it counts as silent, and is asked again.
                 Err(status) if status.code() != Code::FailedPrecondition => {
-                    preliminary.extend(preliminary_reply(&status).map(|reply| (other, reply)));
+                    let reply = preliminary_reply(&status).filter(|reply| {
+                        check_not_forked(peers, log, other, reply.committed).is_ok()
+                    });
+                    preliminary.extend(reply.map(|reply| (other, reply)));
                     continue;
                 }
                 Err(status) => {
@@ -137,6 +150,24 @@ async fn request_replies(
             return replies;
         }
         tokio::time::sleep(REJOIN_RETRY).await;
+    }
+}
+
+/// Checks that `log` has not committed another entry in place of the one that `member` has `committed`. Both sides of a
+/// rejoin check do so, because only the one that is ahead can tell.
+///
+/// # Errors
+/// If the two have forked.
+pub(crate) fn check_not_forked(
+    peers: &Peers,
+    log: &LogStore,
+    member: u64,
+    committed: Option<pb::LogId>,
+) -> Result<(), Status> {
+    let claim = Claim { committed: committed.map(codec::log_id_from_pb), ..Claim::default() };
+    match log.contradiction(&claim, [].into_iter()) {
+        Some(fork) => Err(Status::failed_precondition(peers.report_fork(member, fork.index))),
+        None => Ok(()),
     }
 }
 
@@ -185,6 +216,21 @@ async fn save_replies(log: &LogStore, replies: &[RejoinReply]) -> io::Result<()>
 }
 
 impl Recovery {
+    /// Tries to commit an empty entry if this member leads, and a restarting member's log ends with `last` of a later leader.
+    ///
+    /// Either this leader was deposed, and the entry has no effect. Or that member's volume is from a copy of this
+    /// cluster. If the cluster has been idle since, the copy would be mistaken for its future, but the entry forks them.
+    pub(crate) async fn prove_leadership(&self, last: Option<LogId>) {
+        let vote = self.engine.replica.log.saved_vote();
+        let is_challenged = last.map(|last| last.leader_id) > vote.map(|vote| vote.leader_id);
+        let level = self.engine.peers.level();
+        if is_challenged && level >= FLOOR && self.view.is_leader() && self.view.has_leader() {
+            let empty = ProposalBytes(proposal::encode(level, &Proposal::default()));
+            let written = self.engine.raft.client_write(empty);
+            drop(tokio::time::timeout(self.engine.election_timeout() / 2, written).await);
+        }
+    }
+
     /// What this member knows about the restarting member `from`, whose log ends with `last`.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! - `state_lock`: the lock around the state, which never blocks the raft thread for long
 //! - `state_dir`: where the state is stored
 //! - `comparison/`: compares the digests of the members, and finds those that have diverged
+//! - `forks`: refuses candidates and leaders whose history contradicts the committed entries
 //! - `disk_space`: the room that is left for the log and for the state
 //! - `backlog_limit`: waits while the storage has too much to write
 //! - `large_entry`: whether a large entry is being decoded or stored
@@ -20,6 +21,7 @@ pub(super) mod backlog_limit;
 pub(super) mod comparison;
 pub(super) mod disk_space;
 mod disk_watch;
+pub(super) mod forks;
 pub(super) mod kept_files;
 mod large_entry;
 pub(super) mod lost_writes;
@@ -45,6 +47,7 @@ use quorate_tasks::{self as tasks, clock, watch};
 use self::backlog_limit::BacklogLimit;
 use self::comparison::Comparison;
 use self::disk_space::DiskSpace;
+use self::forks::Forks;
 use self::kept_files::KeptFilesExpiry;
 use self::large_entry::LargeEntryWork;
 use self::lost_writes::AppliedLeaders;
@@ -75,6 +78,7 @@ pub(crate) struct Replica {
     pub(crate) disk: Arc<DiskSpace>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) comparison: Arc<Comparison>,
+    pub(crate) forks: Forks,
     /// Held while a snapshot is being received, so that only one is received at a time.
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
@@ -122,6 +126,7 @@ impl Replica {
             state_options: parts.state_options,
             clock: ClusterClock::new(member_id, state_ms, clock::now()),
             log: parts.log.clone(),
+            forks: Forks::new(&parts.log, &parts.peers, &parts.comparison),
             observer: parts.observer,
             kept_files_expiry: KeptFilesExpiry::default(),
             snapshot_space: Arc::new(SnapshotSpace::new(Arc::clone(&disk.state))),

@@ -14,6 +14,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::deferred::defer;
 use super::early_commit::{Commit, EarlyCommit};
+use crate::codec::CodecError;
 use crate::election::leadership::LeaderView;
 use crate::engine::Engine;
 use crate::peers::wire;
@@ -37,6 +38,7 @@ impl Follower {
     pub(crate) fn serve(
         self: &Arc<Self>,
         sender: u64,
+        has_incarnation: bool,
         messages: Streaming<AppendRequest>,
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
         let refusal = Arc::<Mutex<Option<Refusal>>>::default();
@@ -46,6 +48,7 @@ impl Follower {
         let appends = AppendRequests {
             messages,
             sender,
+            is_confirmed: has_incarnation,
             follower: Arc::clone(self),
             refusal: Arc::clone(&refusal),
             early_commit: Arc::clone(&early_commit),
@@ -100,33 +103,6 @@ impl Follower {
         });
     }
 
-    /// Refuses a leader whose log contradicts what is committed here.
-    ///
-    /// openraft assumes that the leader's entries up to the committed index match the local entries. That is false if
-    /// the leader belongs to another incarnation of the cluster. The comparison of incarnation ids detects such a
-    /// leader only once both sides have an id. Without this additional check, the member would keep its own old entries
-    /// and append the other incarnation's entries to them.
-    ///
-    /// # Errors
-    /// If there is a contradiction, which is also logged.
-    fn reject_conflicting_history(
-        &self,
-        leader: u64,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<(), Status> {
-        let log = &self.engine.replica.log;
-        if log.saved_vote().is_some_and(|vote| vote > request.vote) {
-            // An outdated leader. openraft rejects it.
-            return Ok(());
-        }
-        let entries = request.entries.iter().map(|entry| entry.log_id);
-        let Some(conflict) = log.conflicting_log_id(request.prev_log_id.into_iter().chain(entries))
-        else {
-            return Ok(());
-        };
-        Err(self.engine.peers.refuse_history(leader, "log", conflict.index))
-    }
-
     /// The leader's entry 0, if `request` continues from it and this member has another one.
     ///
     /// Each member of a new cluster writes its own entry 0, which lists the members. openraft would delete it and then
@@ -135,8 +111,9 @@ impl Follower {
     /// and that one request replaces the entry. Only a crash between the truncation and the append still loses it.
     fn conflict_at_first_entry(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let log = &self.engine.replica.log;
-        let first =
-            request.prev_log_id.filter(|prev| prev.index == 0 && !log.may_contain(*prev))?;
+        let differs =
+            |prev: &LogId| prev.index == 0 && log.id_at(0).is_some_and(|own| own != *prev);
+        let first = request.prev_log_id.filter(differs)?;
         // openraft rejects an outdated leader, and deletes nothing.
         log.saved_vote().is_none_or(|vote| vote <= request.vote).then_some(first)
     }
@@ -151,6 +128,9 @@ fn heartbeat(vote: Vote, leader_commit: Option<LogId>) -> AppendEntriesRequest<T
 struct AppendRequests {
     messages: Streaming<AppendRequest>,
     sender: u64,
+    /// Whether a fork from this leader shows that this member is wrong. It does not if the leader says so, or if it has
+    /// no incarnation yet: this member may then belong to an earlier cluster; see `peers/formation/`.
+    is_confirmed: bool,
     follower: Arc<Follower>,
     /// Why this member ended the stream; `None` if the leader or the network did.
     refusal: Arc<Mutex<Option<Refusal>>>,
@@ -185,17 +165,14 @@ impl AppendRequests {
             message = self.receive().await?;
         }
         let comparison = message.comparison.take();
-        let mut request = match wire::append_request_from_pb(message, self.sender) {
+        self.is_confirmed &= !message.is_unconfirmed;
+        let mut request = match self.check(message) {
             Ok(request) => request,
-            Err(error) => {
-                self.refuse(&error.to_string());
+            Err(status) => {
+                *self.refusal.lock() = Some(Err(status));
                 return None;
             }
         };
-        if let Err(status) = self.follower.reject_conflicting_history(self.sender, &request) {
-            *self.refusal.lock() = Some(Err(status));
-            return None;
-        }
         let log = &self.follower.engine.replica.log;
         // Ignore an outdated leader, whose idea of a majority may be outdated, too.
         if let Some(comparison) = comparison.filter(|_| log.saved_vote() <= Some(request.vote)) {
@@ -226,6 +203,25 @@ impl AppendRequests {
         Some(request)
     }
 
+    /// Decodes `message`, and checks the history of its sender.
+    fn check(
+        &self,
+        mut message: AppendRequest,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+        let malformed = |error: CodecError| self.undecodable(&error.to_string());
+        let lineage = message.lineage.take();
+        let is_omitted = lineage.as_ref().is_some_and(|lineage| lineage.starts.is_empty());
+        let claim = wire::claim_from_pb(lineage, message.committed).map_err(malformed)?;
+        let request = wire::append_request_from_pb(message, self.sender).map_err(malformed)?;
+        let forks = &self.follower.engine.replica.forks;
+        // The leader has not noticed that this member has restarted. The error makes it send its lineage.
+        if is_omitted && forks.accepted_leader() < Some(request.vote.leader_id) {
+            return Err(Status::aborted("the member has restarted"));
+        }
+        forks.check_leader(&request, &claim, self.is_confirmed)?;
+        Ok(request)
+    }
+
     async fn receive(&mut self) -> Option<AppendRequest> {
         match self.messages.message().await {
             Ok(message) => {
@@ -238,7 +234,7 @@ impl AppendRequests {
                 // different status code.
                 let is_undecodable = [Code::Internal, Code::OutOfRange].contains(&status.code());
                 if is_undecodable && status.source().is_none() {
-                    self.refuse(status.message());
+                    *self.refusal.lock() = Some(Err(self.undecodable(status.message())));
                 }
                 None
             }
@@ -264,12 +260,13 @@ impl AppendRequests {
         self.follower.engine.wait_queue_drained().await.ok()
     }
 
-    fn refuse(&self, why: &str) {
+    /// Logs why a request cannot be decoded, and returns the error for the leader.
+    fn undecodable(&self, why: &str) -> Status {
         self.follower.engine.peers.log_problem(
             self.sender,
             "cannot decode an append request of a member",
             why,
         );
-        *self.refusal.lock() = Some(Err(Status::invalid_argument(why)));
+        Status::invalid_argument(why)
     }
 }

@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_state::{SnapshotReader, State};
 use tokio::runtime::Handle;
 
+use super::log::Lineage;
 use super::replica::{Replica, to_io_error};
 use super::types::{SnapshotMeta, TypeConfig};
 use super::{Adopt, codec};
@@ -170,6 +171,7 @@ pub(crate) async fn install(
         adopt().map_err(io::Error::other)?;
         fail::fail_point!("snapshot_after_flip");
         let at = state.applied();
+        let lineage = Lineage::of_state(&state);
         let revision = state.revision();
         let state_ms = state.time_unix_ms();
         let cluster_version = state.cluster_version();
@@ -187,7 +189,7 @@ pub(crate) async fn install(
         };
         let old = replica_for_swap.state.replace(new, || observer.state_replaced());
         replica_for_swap.clock.reset(state_ms, clock::now());
-        replica_for_swap.log.adopt_membership(&membership, at.map(codec::log_id_of));
+        replica_for_swap.log.adopt_state(&membership, lineage);
         replica_for_swap.state_replaced(cluster_version, &membership);
         drop(old);
         Ok::<_, io::Error>((at, revision))

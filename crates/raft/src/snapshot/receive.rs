@@ -52,9 +52,9 @@ pub(crate) async fn receive_snapshot(
     }
     tracing::info!(revision = header.revision, "receiving database snapshot");
     let (vote, meta) = read_header(&header, from)?;
-    if let Some(index) = replica.log.conflict_with_snapshot(&meta) {
-        return Err(replica.peers.refuse_history(from, "snapshot", index));
-    }
+    let claim = wire::claim_from_pb(header.lineage, header.last_log_id);
+    let claim = claim.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    replica.forks.check_snapshot(from, &claim)?;
     let timer = replica.peers.metrics().snapshots_received.start_timer();
     let _expiry = has_files.then(|| replica.kept_files_expiry.begin(&replica.state_dir));
     let mut receiver = {

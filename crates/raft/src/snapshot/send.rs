@@ -25,6 +25,7 @@ use quorate_tasks as tasks;
 use super::{OutgoingSnapshot, Snapshot, SnapshotData, block_checksum, meta_of};
 use crate::codec;
 use crate::log::SnapshotTransfer;
+use crate::peers::wire;
 use crate::replica::Replica;
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 
@@ -74,7 +75,7 @@ pub(crate) fn send_snapshot(
         // Files have their own header, because they may contain more entries than `meta` says.
         let header = match &exported {
             Some(exported) => exported.header.clone(),
-            None => header_of(&vote, &meta, reader.revision()),
+            None => header_of(&replica, &vote, &meta, reader.revision()),
         };
         let files = exported.map(|exported| exported.files);
         let has_files = files.is_some();
@@ -91,12 +92,13 @@ pub(crate) fn send_snapshot(
     Ok((stream::once(start).flatten(), transfer))
 }
 
-fn header_of(vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader {
+fn header_of(replica: &Replica, vote: &Vote, meta: &SnapshotMeta, revision: i64) -> SnapshotHeader {
     SnapshotHeader {
         vote: Some(codec::vote_to_pb(vote)),
         last_log_id: meta.last_log_id.as_ref().map(codec::log_id_to_pb),
         membership: Some(codec::stored_membership_to_pb(&meta.last_membership)),
         revision,
+        lineage: Some(wire::lineage_to_pb(&replica.log.claim().lineage)),
     }
 }
 
@@ -110,7 +112,7 @@ struct ExportedFiles {
 async fn export_files(replica: &Replica, vote: &Vote, kept: KeptFiles) -> Option<ExportedFiles> {
     // Hold the state's lock, so that no entry is committed to the storage meanwhile.
     let state = replica.state.read_async().await;
-    let header = header_of(vote, &meta_of(&state).ok()?, state.revision());
+    let header = header_of(replica, vote, &meta_of(&state).ok()?, state.revision());
     let files = state.backend().export_files(files_bytes_min())?.resuming(kept);
     Some(ExportedFiles { header, files })
 }

@@ -151,6 +151,7 @@ fn snapshot_ahead_of_leader_is_refused() {
         last_log_id,
         membership: Some(pb::StoredMembership { log_id: membership_log_id, membership: None }),
         revision: 1,
+        lineage: None,
     };
     let is_accepted = |header| read_header(&header, LEADER).is_ok();
     assert!(is_accepted(header(log_id(5, LEADER, 9), log_id(1, 2, 0))));

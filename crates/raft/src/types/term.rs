@@ -60,6 +60,14 @@ impl Term {
     }
 }
 
+/// openraft's test suite counts terms itself.
+#[cfg(test)]
+impl From<u64> for Term {
+    fn from(count: u64) -> Term {
+        Term(count)
+    }
+}
+
 impl RaftTerm for Term {
     fn next(&self) -> Term {
         let level = LEVEL.try_with(|source| source.as_ref().map(|level| level()));

@@ -150,6 +150,7 @@ fn metadata(state: &State, progress: Option<Progress>) -> Vec<StoredPair> {
     }
     metadata.extend(state.stored_cluster().map(|value| pair(schema::CLUSTER, Bytes::from(value))));
     metadata.extend(state.retention.stored().map(|value| pair(schema::RETENTION, value.into())));
+    metadata.extend(state.leaderships.stored());
     metadata.extend(state.queue_calls.stored());
     metadata.extend(state.staged.stored());
     metadata.extend(state.auth().stored());

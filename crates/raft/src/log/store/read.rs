@@ -146,7 +146,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RangeInclusive<LogId>,
     ) -> Result<Vec<LogId>, io::Error> {
-        Ok(self.inner.cache.lock().leaders(*range.start(), *range.end()))
+        Ok(self.inner.cache.lock().lineage.ends(range.start().index, range.end().index))
     }
 }
 

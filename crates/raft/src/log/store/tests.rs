@@ -282,7 +282,7 @@ async fn truncation_keeps_snapshot_membership() {
     let old = EntryPayload::Membership(of(1));
     append(&mut store, vec![entry(1, 0, 10), Entry { log_id: log_id(1, 1), payload: old }]).await;
     let new = StoredMembership::new(Some(log_id(1, 90)), of(2));
-    store.adopt_membership(&new, Some(log_id(1, 100)));
+    store.adopt_state(&new, Lineage::of(Some(log_id(1, 100))));
     store.purge(log_id(1, 100)).await.unwrap();
     append(&mut store, vec![entry(1, 101, 10), entry(1, 102, 10)]).await;
     store.truncate_after(Some(log_id(1, 101))).await.unwrap();
@@ -290,8 +290,42 @@ async fn truncation_keeps_snapshot_membership() {
     drop(store);
     // The membership comes from the state, not from the log.
     let store = open(&disk, 0);
-    store.adopt_membership(&new, Some(log_id(1, 100)));
+    store.adopt_state(&new, Lineage::of(Some(log_id(1, 100))));
     assert_eq!(store.membership(), Some(new));
+}
+
+/// Where `store` finds a fork from a member that has `committed` that entry.
+fn fork_index(store: &LogStore, committed: LogId) -> Option<u64> {
+    let claim = Claim { committed: Some(committed), ..Claim::default() };
+    Some(store.contradiction(&claim, [].into_iter())?.index)
+}
+
+#[tokio::test]
+async fn lineage_outlives_purges_restarts_and_snapshots() {
+    let nodes = std::collections::BTreeMap::from([(1, Default::default())]);
+    let membership = codec::MembershipConfig::new(vec![[1].into()], nodes).unwrap();
+    let membership = StoredMembership::new(None, membership);
+    let starts = vec![log_id(1, 0), log_id(3, 5)];
+    let disk = SimDisk::new();
+    let mut store = open(&disk, 0);
+    append(&mut store, (0..10).map(|index| entry(1 + index / 5 * 2, index, 10)).collect()).await;
+    store.save_committed(Some(log_id(3, 8))).await.unwrap();
+    store.purge(log_id(3, 7)).await.unwrap();
+    assert_eq!([1, 2].map(|term| fork_index(&store, log_id(term, 4))), [None, Some(4)]);
+    store.flush().await.unwrap();
+    drop(store);
+
+    let mut store = open(&disk, 0);
+    store.adopt_state(&membership, Lineage::new(starts.clone(), 8).unwrap());
+    assert_eq!(store.claim().lineage, Lineage::new(starts.clone(), 9).unwrap());
+
+    // The snapshot has another entry 9 than the log, which is purged only after the installation.
+    let installed = Lineage::new([starts, vec![log_id(4, 9)]].concat(), 20).unwrap();
+    store.adopt_state(&membership, installed.clone());
+    assert_eq!([4, 3].map(|term| fork_index(&store, log_id(term, 9))), [None, Some(9)]);
+    store.purge(log_id(4, 20)).await.unwrap();
+    assert_eq!(store.claim().lineage, installed);
+    assert_eq!(store.id_at(6), Some(log_id(3, 6)));
 }
 
 /// Regression: a leader whose disk was restored from an old copy overwrote newer data with its snapshot. Its commit
@@ -305,17 +339,10 @@ async fn leader_without_committed_entries_is_noticed() {
         let membership = codec::MembershipConfig::new(vec![[1].into()], nodes).unwrap();
         StoredMembership::new(Some(log_id(term, index)), membership)
     };
-    store.adopt_membership(&membership(1, 5), Some(log_id(1, 8)));
+    store.adopt_state(&membership(1, 5), Lineage::of(Some(log_id(1, 8))));
     assert_eq!(store.committed(), Some(log_id(1, 8)), "the state contains entry 8");
-    let conflict = |last, last_membership| {
-        let last_log_id = Some(last);
-        store.conflict_with_snapshot(&SnapshotMeta { last_log_id, last_membership })
-    };
-    assert_eq!(conflict(log_id(2, 100), membership(1, 3)), Some(5));
-    assert_eq!(conflict(log_id(2, 7), membership(1, 5)), Some(7));
-    assert_eq!(conflict(log_id(2, 100), membership(1, 5)), None);
-    assert_eq!(conflict(log_id(2, 100), membership(2, 50)), None);
-    assert_eq!(conflict(log_id(1, 4), membership(1, 3)), None, "it ends before the change");
+    assert_eq!(fork_index(&store, log_id(2, 7)), Some(7));
+    assert_eq!(fork_index(&store, log_id(1, 4)), None);
     let has_committed = |prev, last: Option<LogId>| {
         store.is_committed_at_leader(&AppendEntriesRequest {
             vote: Vote { leader_id: LeaderId { term: Term(2), node_id: 2 }, committed: true },

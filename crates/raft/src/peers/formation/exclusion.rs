@@ -7,7 +7,7 @@ use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_tasks::clock;
 use tonic::metadata::MetadataMap;
 
-use super::{Conflict, Formation, REMEDY};
+use super::{Formation, REMEDY};
 use crate::peers::Peers;
 use crate::peers::health::reports_majority;
 
@@ -30,15 +30,7 @@ impl Peers {
                  how"
             ));
         }
-        let Conflict { leader, index } = self.foreign_leaders.lasting_conflict(timeouts)?;
-        Some(format!(
-            "this member is kept out, because its committed entry {index} contradicts the log of the leader {leader:x}: \
-             were the disks restored from copies of different moments? If most members are kept out, suspect the \
-             leader's disk, and see \"Members have different data\" in docs/troubleshooting.md. Otherwise, to join the \
-             others, stop this member, move its data directory aside, and replace it: quoratectl member replace {:x} \
-             --peer-urls=URL tells how. Keep that directory, which may have the only copy of some writes",
-            self.member_id
-        ))
+        None
     }
 
     /// Records a refused call with `metadata` by the leader of `other`.

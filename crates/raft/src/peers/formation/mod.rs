@@ -1,12 +1,10 @@
 //! Members of another *formation*: of a cluster that was formed at the same addresses at another time.
 //!
 //! Both sides refuse each other's calls. Neither can tell whose data is newer, so a member is never asked to delete its
-//! data. It is *kept out*, and serves only its status, in three cases:
+//! data. It is *kept out*, and serves only its status, in two cases:
 //!
 //! - Most of its voters belong to the other side ([`ForeignVoters`]).
 //! - It is a sole voter, and the other side's leader has a majority and calls it as a member ([`ForeignLeaders`]).
-//! - Its committed log contradicts that of its leader (the same type). Disks that were restored from copies of different
-//!   moments cause that within one formation.
 //!
 //! This file collects the evidence, `address` leaves out calls that were meant for another machine, and `exclusion` draws
 //! the conclusion.
@@ -16,7 +14,7 @@ mod exclusion;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
@@ -132,37 +130,21 @@ impl ForeignVoters {
 #[derive(Debug, Default)]
 pub(super) struct ForeignLeaders {
     /// Another formation, whose leader has a majority and calls this member as one of its own.
-    claim: Mutex<Option<Repeated<Formation>>>,
-    /// A leader whose log contradicts a committed entry of this member.
-    conflict: Mutex<Option<Repeated<Conflict>>>,
+    claim: Mutex<Option<Claim>>,
 }
 
-/// A leader, and the index of the committed entry that its log contradicts.
+/// A series of calls by the leader of another formation.
 #[derive(Debug, Clone, Copy)]
-struct Conflict {
-    leader: u64,
-    index: u64,
-}
-
-/// What a series of calls has shown.
-#[derive(Debug, Clone, Copy)]
-struct Repeated<T> {
-    what: T,
+struct Claim {
+    formation: Formation,
     first_at: Instant,
     last_at: Instant,
 }
 
-impl<T> Repeated<T> {
-    /// How long the series has lasted.
-    fn span(&self) -> Duration {
-        self.last_at.saturating_duration_since(self.first_at)
-    }
-}
-
-impl Repeated<Formation> {
+impl Claim {
     /// Whether the claim has outlasted the time in which a leader notices that it has lost its majority.
     fn is_confirmed(&self, timeouts: Timeouts) -> bool {
-        self.span() >= 2 * timeouts.call()
+        self.last_at.saturating_duration_since(self.first_at) >= 2 * timeouts.call()
     }
 
     fn holds(&self, timeouts: Timeouts, now: Instant) -> bool {
@@ -182,34 +164,18 @@ impl ForeignLeaders {
             return;
         }
         let first_at = earlier.map_or(now, |claim| claim.first_at);
-        *claim = has_majority.then_some(Repeated { what: other, first_at, last_at: now });
+        *claim = has_majority.then_some(Claim { formation: other, first_at, last_at: now });
     }
 
     fn claimant(&self, timeouts: Timeouts, now: Instant) -> Option<Formation> {
-        Some(self.claim.lock().filter(|claim| claim.holds(timeouts, now))?.what)
-    }
-
-    /// Records that the log of `leader` contradicts the entry that this member has committed at `index`.
-    pub(super) fn record_conflict(&self, leader: u64, index: u64, now: Instant) {
-        let mut conflict = self.conflict.lock();
-        let earlier = conflict.filter(|conflict| conflict.what.leader == leader);
-        let first_at = earlier.map_or(now, |conflict| conflict.first_at);
-        *conflict = Some(Repeated { what: Conflict { leader, index }, first_at, last_at: now });
-    }
-
-    /// Records a call by `leader` of this member's own formation, which ends a conflict with any other leader.
-    pub(super) fn record_own_leader(&self, leader: u64) {
-        self.conflict.lock().take_if(|conflict| conflict.what.leader != leader);
-    }
-
-    /// The conflict, if it has lasted. A short one may be the fault of the leader, whose own disk is an old copy.
-    fn lasting_conflict(&self, timeouts: Timeouts) -> Option<Conflict> {
-        Some(self.conflict.lock().filter(|conflict| conflict.span() >= timeouts.call())?.what)
+        Some(self.claim.lock().filter(|claim| claim.holds(timeouts, now))?.formation)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use quorate_tasks::clock;
 
     use super::*;
@@ -235,20 +201,6 @@ mod tests {
         assert!(!is_claimed(&[(0, true), (1, true)], 10));
         assert!(!is_claimed(&[(0, true), (10, true)], 20));
         assert!(is_claimed(&[(0, true), (2, true), (3, false)], 100));
-    }
-
-    #[test]
-    fn conflict_counts_while_no_other_leader_calls() {
-        let start = clock::now();
-        let leaders = ForeignLeaders::default();
-        let is_kept_out = || leaders.lasting_conflict(Timeouts::default()).is_some();
-        leaders.record_conflict(2, 7, start);
-        assert!(!is_kept_out());
-        leaders.record_conflict(2, 7, start + Duration::from_secs(1));
-        leaders.record_own_leader(2);
-        assert!(is_kept_out());
-        leaders.record_own_leader(3);
-        assert!(!is_kept_out());
     }
 
     #[test]

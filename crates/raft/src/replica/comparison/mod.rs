@@ -9,8 +9,8 @@
 //! - `tally`: the leader's search for a majority
 //!
 //! **Invariants:**
-//! - A member diverges only if a majority of the voters has one digest at an index, and the member itself has another.
-//!   So neither a lag nor an outdated message can take a member out.
+//! - A member diverges only if a majority of the voters has one digest at an index, and the member itself has another, or
+//!   if it has forked from a majority (`forks.rs`). So neither a lag nor an outdated message can take a member out.
 //! - A member that is taken out stays so until it is replaced, or restarted with `--quorate-serve-diverged` or
 //!   `--force-new-cluster`.
 
@@ -33,7 +33,9 @@ use crate::types::StoredMembership;
 pub(crate) enum Divergence {
     /// An earlier process has found it.
     Recorded,
-    /// This process has found it.
+    /// This member has committed another entry at `index` than `leader`, which has a majority.
+    Forked { leader: u64, index: u64 },
+    /// This process has found it by the digests.
     Found {
         /// The voters that agree with each other.
         majority: Vec<u64>,
@@ -123,6 +125,25 @@ impl Comparison {
         if let Some(agreement) = tally.agreement().cloned() {
             self.check(inner, agreement);
         }
+    }
+
+    /// On the leader, records that `follower` refuses it, because their logs contradict each other.
+    pub(crate) fn record_contradiction(&self, follower: u64) {
+        let Inner { history, tally, .. } = &mut *self.inner.lock();
+        if let Some((tally, newest)) = tally.as_mut().zip(history.newest()) {
+            tally.record_contradiction(follower, newest.index);
+        }
+    }
+
+    /// Records that this member has committed another entry at `index` than `leader`, which has a majority.
+    pub(crate) fn forked_from(&self, leader: u64, index: u64) {
+        self.divergence.send_if_modified(|divergence| {
+            let is_first = divergence.is_none();
+            divergence.get_or_insert(Divergence::Forked { leader, index });
+            is_first
+        });
+        let members = vec![self.member_id];
+        self.publish(Some(Disagreement { members, has_majority: true, last_equal_index: None }));
     }
 
     /// On a follower, handles the `request` of its leader, and returns the answer.

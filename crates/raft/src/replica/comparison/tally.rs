@@ -2,9 +2,7 @@
 //!
 //! The leader's own digest counts no more than any other, because the leader may be the member that is wrong. So the
 //! followers have to be compared with each other, at one index. A *round* asks all of them about the index that the
-//! leader has last applied. It ends once a majority has given the same answer, or a voter can no longer answer. If the
-//! answers differ, and a voter that could decide has not got that far, the round goes back to that voter's index. It
-//! may never get further, because a member refuses the entries of a leader whose log contradicts its own.
+//! leader has last applied. It ends once a majority has given the same answer, or a voter can no longer answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +27,6 @@ pub(super) struct Tally {
 struct Round {
     index: u64,
     digests: BTreeMap<u64, u64>,
-    /// Whether a voter has answered that differs from the leader, at this index or an earlier one.
-    is_disputed: bool,
 }
 
 /// How a follower's answers compare with the leader's digests.
@@ -75,29 +71,14 @@ impl Tally {
 
     /// The index of the current round. Begins a round if none is open.
     fn round_index(&mut self, own: &History) -> Option<u64> {
-        let DigestSample { index, digest } = match &self.round {
-            None => own.newest()?,
-            Some(round) => match self.tie_breaking_index(round).and_then(|index| own.at(index)) {
-                Some(earlier) => earlier,
-                None => return Some(round.index),
-            },
-        };
-        let digests = BTreeMap::from([(self.leader, digest)]);
-        self.round = Some(Round { index, digests, is_disputed: false });
+        if let Some(round) = &self.round {
+            return Some(round.index);
+        }
+        let DigestSample { index, digest } = own.newest()?;
+        self.round = Some(Round { index, digests: BTreeMap::from([(self.leader, digest)]) });
         // A sole voter is a majority by itself.
         self.count();
         Some(index)
-    }
-
-    /// If `round` is disputed, the highest earlier index about which another voter could be asked.
-    fn tie_breaking_index(&self, round: &Round) -> Option<u64> {
-        if !round.is_disputed {
-            return None;
-        }
-        let decided_index = self.agreement.as_ref().and_then(|it| it.sample).map(|it| it.index);
-        let voters = self.followers.iter().filter(|(id, _)| self.is_voter(**id));
-        let indexes = voters.map(|(_, follower)| follower.answered_index);
-        indexes.filter(|index| decided_index < Some(*index) && *index < round.index).max()
     }
 
     fn is_voter(&self, id: u64) -> bool {
@@ -124,10 +105,8 @@ impl Tally {
             None => {}
         }
 
-        let differs = follower.differing_index.is_some();
         let is_voter = self.is_voter(id);
         let Some(round) = self.round.as_mut().filter(|_| is_voter) else { return };
-        round.is_disputed |= differs;
         if index == round.index {
             round.digests.insert(id, answer.digest);
             self.count();
@@ -135,6 +114,14 @@ impl Tally {
             // The voter is past the round's index, and has no digest for it.
             self.round = None;
         }
+    }
+
+    /// Records that the log of the follower `id` contradicts that of the leader, which has applied the entry at `index`.
+    pub(super) fn record_contradiction(&mut self, id: u64, index: u64) {
+        let follower = self.followers.entry(id).or_default();
+        // It has come back with another disk.
+        follower.equal_index = None;
+        follower.differing_index.get_or_insert(index);
     }
 
     /// Ends the round if a majority has given the same answer.

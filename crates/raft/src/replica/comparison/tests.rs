@@ -125,25 +125,14 @@ fn voter_that_returns_decides_even_if_it_has_restarted_at_a_later_index() {
 }
 
 #[test]
-fn voter_that_is_stuck_at_an_earlier_index_decides() {
-    for (histories, wrong) in [([1, 0, 0], 1), ([0, 1, 0], 2)] {
-        let cluster = Cluster::new(3, &[&[1, 2, 3]]);
-        cluster.split(&histories);
-        cluster.apply(1, 21..=25, histories[0]);
-        cluster.apply(2, 21..=25, histories[1]);
-        cluster.beat(&[2, 3]);
-        assert_eq!(cluster.taken_out(), [wrong]);
-    }
-}
-
-#[test]
-fn leader_is_taken_out_although_no_follower_accepts_its_entries() {
+fn member_that_refuses_the_leader_differs_until_it_has_the_same_digest() {
     let cluster = Cluster::new(3, &[&[1, 2, 3]]);
-    cluster.split(&[1, 0, 0]);
-    cluster.apply(1, 21..=25, 1);
-    cluster.apply(2, 21..=22, 0);
     cluster.beat(&[2, 3]);
-    assert_eq!(cluster.taken_out(), [1]);
+    cluster.0[&1].record_contradiction(3);
+    cluster.beat(&[2]);
+    assert_eq!(cluster.disagreement_at(2), disagreement(&[3], true, None));
+    cluster.beat(&[2, 3]);
+    assert_eq!(cluster.disagreement_at(2), None);
 }
 
 #[test]
