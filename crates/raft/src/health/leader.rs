@@ -207,7 +207,7 @@ impl Supervisor {
             return Some(target);
         }
         let cut_off = self.count_cut_off(voters, now);
-        let better_connected = better_connected(voters, self.engine.member_id, cut_off);
+        let better_connected = better_connected(voters, &self.engine, cut_off);
         if let Some(target) = self.better_connected.choose(&better_connected, now) {
             tracing::warn!(
                 to = format!("{target:x}"),
@@ -276,11 +276,11 @@ impl Supervisor {
             // The followers of such a leader stall or report no leader through no fault of their own.
             Problem::CutOff => other.is_milder_than(Problem::LogHangs),
         };
-        // A successor that is further from its majority would refuse all writes.
-        let is_near = |distance| distance < self.engine.options.leader_lease();
         let can_win = |voter: &Voter| match reason {
             // A leader that cannot save its vote, or has entries that it cannot send, will not vote for the successor.
-            Problem::LogHangs | Problem::CutOff => voter.reach.without_leader.is_some_and(is_near),
+            Problem::LogHangs | Problem::CutOff => {
+                is_near(&self.engine, voter.reach.without_leader)
+            }
             _ => voter.can_take_over(),
         };
         let mut better: Vec<Voter> = voters
@@ -312,15 +312,23 @@ fn commits_sooner(voters: &Voters, successor: &Voter, leader: &Report) -> bool {
     is_clearly_faster(distance + flush, leader.flush)
 }
 
-/// The healthy successors of `leader`, if some voters are `cut_off` from it and the remaining ones are not a majority.
-fn better_connected(voters: &Voters, leader: u64, cut_off: usize) -> Vec<u64> {
+/// The healthy successors of this leader, if some voters are `cut_off` from it and the remaining ones are not a majority.
+fn better_connected(voters: &Voters, engine: &Engine, cut_off: usize) -> Vec<u64> {
     let serving = voters.ranked.len() - cut_off;
     if !voters.is_settled || serving > voters.followers_needed() || cut_off == 0 {
         return Vec::new();
     }
-    let is_fit =
-        |voter: &Voter| voter.can_take_over() && voter.report.is_milder_than(Problem::Joining);
-    voters.successors(leader).filter(is_fit).map(|voter| voter.id).collect()
+    let is_fit = |voter: &Voter| {
+        voter.can_take_over()
+            && voter.report.is_milder_than(Problem::Joining)
+            && is_near(engine, voter.reach.to_majority)
+    };
+    voters.successors(engine.member_id).filter(is_fit).map(|voter| voter.id).collect()
+}
+
+/// Whether a successor at this `distance` from a majority could renew its lease. Otherwise it would refuse all writes.
+fn is_near(engine: &Engine, distance: Option<Duration>) -> bool {
+    distance.is_some_and(|distance| distance < engine.options.leader_lease())
 }
 
 /// The healthy voters whose storage keeps up while that of the `leader`, with `backlog_bytes`, throttles writes,

@@ -113,7 +113,13 @@ impl HealthMonitor {
 
     fn reach(&self, leader: Option<u64>) -> Reach {
         let peers = &self.engine.peers;
-        let distance = |id| peers.can_replicate_to(id).then(|| peers.distances().to(id));
+        let distance_to = |id| {
+            // The distance ignores a recent rise, but a round trip that outlasts the lease rules out a leader at once.
+            let round_trip = peers.distances().round_trip(id);
+            let is_too_far = round_trip >= self.engine.options.leader_lease();
+            if is_too_far { round_trip } else { peers.distances().to(id) }
+        };
+        let distance = |id| peers.can_replicate_to(id).then(|| distance_to(id));
         let unless_leader = |id| distance(id).filter(|_| Some(id) != leader);
         Reach {
             to_majority: self.engine.time_to_majority(distance),

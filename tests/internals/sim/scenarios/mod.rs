@@ -140,7 +140,8 @@ impl SimCluster {
 
     /// The highest term of any running member.
     fn term(&self) -> u64 {
-        let term = |host: &Arc<Host>| host.with(|member, _| member.node().leadership().client_term());
+        let term =
+            |host: &Arc<Host>| host.with(|member, _| member.node().leadership().client_term());
         self.hosts.iter().filter_map(term).max().expect("a member is up")
     }
 
