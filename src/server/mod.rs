@@ -231,9 +231,10 @@ impl Server {
             peers::follow_members(&tls.member_hosts, peers);
             peers::serve(peer_ports, tls_acceptor.as_ref(), service, peers, &cell);
         };
+        let waits_for_operator = config.self_repair || import::restore::is_unfinished(&config);
         let prepared = tokio::select! {
             prepared = Box::pin(boot.prepare(serve)) => prepared,
-            never = notify::report_wait(&api.waiting, config.self_repair) => match never {},
+            never = notify::report_wait(&api.waiting, waits_for_operator) => match never {},
             () = waiting::until_listed(&config), if owner.is_none() => return Ok(ExitReason::Restart),
             signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
         };

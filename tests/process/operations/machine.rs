@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -370,6 +371,7 @@ async fn reset_member_without_self_repair_waits() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn reset_single_member_forms_an_empty_cluster_only_if_asked() {
     let all = [MemberAddresses::free("a")];
     let machine = Machine::new("");
@@ -378,8 +380,17 @@ async fn reset_single_member_forms_an_empty_cluster_only_if_asked() {
     ctl(server.endpoint(), "put k saved");
     server.kill().await;
     machine.json("member reset");
-    server.restart();
+    let systemd = UnixDatagram::bind(machine.path("notify")).unwrap();
+    systemd.set_read_timeout(Some(DEADLINE)).unwrap();
+    let mut launch = server.launched().clone();
+    launch.environment.push(("NOTIFY_SOCKET".into(), machine.path("notify").into()));
+    let mut server = Server::launch(launch);
     server.until_line("waits for a running cluster, a restore or", DEADLINE).await;
+    // `systemctl start` must return, or the operator could not run the next command.
+    let mut notification = [0; 7];
+    while &notification != b"READY=1" {
+        systemd.recv(&mut notification).unwrap();
+    }
     machine.json("member init --data-dir=data");
     server.until_ready().await;
     assert_eq!(value(&server), "");

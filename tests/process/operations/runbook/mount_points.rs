@@ -93,8 +93,16 @@ fn data_and_log_are_set_aside_on_their_own_disks() {
     lab.mount(1, &format!("{DATA}/log"), "quorate");
     lab.on(1, &format!("echo ETCD_WAL_DIR={DATA}/log >>/etc/default/quorate"));
     // The second time, the member starts beside the files of the first.
+    let form = format!(
+        "quoratectl member init --data-dir={DATA}; quoratectl --command-timeout=60s put a 1"
+    );
     for _ in 0..2 {
-        lab.on(1, "systemctl start quorate; systemctl stop quorate; quoratectl member reset");
+        lab.on(
+            1,
+            &format!(
+                "systemctl start quorate; {form}; systemctl stop quorate; quoratectl member reset"
+            ),
+        );
     }
     let identities = lab.on(1, &format!("cd {DATA}; ls old-*/member/IDENTITY log/old-*/IDENTITY"));
     assert_eq!(identities.lines().count(), 4, "{identities}");
