@@ -5,6 +5,7 @@
 //! and configuration.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,8 +37,8 @@ const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
 /// Why a member waits after a restore has begun.
 const UNFINISHED_RESTORE: &str = "a restore has failed or is incomplete, or the data was reset, so this member forms \
-    no empty cluster. Repeat `quoratectl backup restore` or `snapshot restore`, or stop the member and put its old data \
-    back in place. To start without data, run `quoratectl member init --data-dir=DIR`";
+    no empty cluster. It still joins the others. If a restore has failed here, repeat it, or stop the member and put its \
+    old data back in place. Only if the cluster is to start without data, run `quoratectl member init --data-dir=DIR`";
 
 /// What is needed to start a member.
 pub struct Boot<P> {
@@ -87,15 +88,21 @@ pub enum BootError<E: std::error::Error + 'static> {
          are lost. Restore the data directory, or replace the member: quoratectl member replace {0} --peer-urls=URL"
     )]
     DataLost(MemberId),
-    /// There is data to import, but the cluster already runs with other data.
+    /// There are files of an etcd, but the cluster already runs with other data.
     #[error(
-        "the data for member {0} (a restored backup, or the files of an etcd) was not imported: its cluster is already \
-         running with other data. Nothing was changed. To continue with the cluster's data, run `quoratectl member reset \
-         --discard-restore` now, or this data could win during a later outage. Without self-repair, also replace this \
-         member: quoratectl member replace {0} --peer-urls=URL tells how. To go back to this data, and lose all later \
-         writes, first stop the other members, and run `quoratectl member reset` on them"
+        "the data for member {0} was not imported: its cluster is already running with other data. Nothing was \
+         changed. To continue with the cluster's data, run `quoratectl member reset` now, or this data could win during \
+         a later outage. Without self-repair, also replace this member: quoratectl member replace {0} --peer-urls=URL \
+         tells how. To go back to this data, and lose all later writes, first stop and reset the other members"
     )]
     StillRuns(MemberId),
+    /// The same for a restored backup, which is now in this directory.
+    #[error(
+        "the restored backup was not imported: its cluster is already running with other data. It is set aside in {0}, \
+         so the next start is that of a member without data. To go back to the backup, and lose all later writes, stop \
+         all members, run `quoratectl member reset` on each, and restore again"
+    )]
+    RestoreSetAside(PathBuf),
     /// The member must start again, to import a backup.
     #[error("a backup was restored while this member was waiting")]
     Restored,
@@ -155,22 +162,21 @@ pub struct PreparedMember {
 
 impl<P: MemberFiles> Boot<P> {
     /// Determines the member's identity, opens its files, and learns from the other members which committed entries it
-    /// must have. Calls `serve` once the other members can send requests.
+    /// must have. Calls `serve` once the other members can send requests, and again if another service takes over.
     ///
     /// # Errors
     /// See [`BootError`].
     pub async fn prepare(
         mut self,
-        serve: impl FnOnce(&Arc<PeerService>, &Arc<Peers>),
+        mut serve: impl FnMut(&Arc<PeerService>, &Arc<Peers>),
     ) -> Result<PreparedMember, BootError<P::Error>> {
         let owner = self.files.owner();
-        let cluster @ FoundCluster { identity, .. } = self.identify().await?;
+        let cluster @ FoundCluster { identity, .. } = self.identify(&mut serve).await?;
         let peers = self.peers(identity);
-        let service = PeerService::new(Arc::clone(&peers));
+        let service = PeerService::new(Arc::clone(&peers), Arc::clone(&self.membership.waiting));
         let is_founder = self.check_alone(identity, &peers).await?;
         let began = clock::now();
-        let mut serve = Some(serve);
-        if let Some(serve) = serve.take_if(|_| owner.is_none()) {
+        if owner.is_none() {
             // The members of a new cluster query each other, so requests must be served before the files are created.
             serve(&service, &peers);
             self.create_files(identity, &cluster.members, &peers, &service).await?;
@@ -179,7 +185,7 @@ impl<P: MemberFiles> Boot<P> {
         let cluster_version = self.files.cluster_version();
         let files = open_files(self.files, &cluster, &peers, &service).await?;
         self.exposure.check(&files, identity.member_id.0).await?;
-        if let Some(serve) = serve {
+        if owner.is_some() {
             serve(&service, &peers);
             if files.are_unused() && self.membership.is_superseded(&peers, &self.connector).await {
                 return Err(BootError::Superseded);
@@ -254,10 +260,17 @@ impl<P: MemberFiles> Boot<P> {
     }
 
     /// Determines the ids of this member and its cluster. The list of members is empty if the files have one.
-    async fn identify(&self) -> Result<FoundCluster, BootError<P::Error>> {
+    async fn identify(
+        &self,
+        serve: &mut impl FnMut(&Arc<PeerService>, &Arc<Peers>),
+    ) -> Result<FoundCluster, BootError<P::Error>> {
         if let Some(identity) = self.files.owner() {
             return Ok(FoundCluster::new(identity, BTreeMap::new()));
         }
+        // Meanwhile, the others learn that this member has no data, and a cluster that lists it can introduce itself.
+        let peers = self.peers(self.membership.identity);
+        let waiting = Arc::clone(&self.membership.waiting);
+        serve(&PeerService::without_identity(Arc::clone(&peers), waiting), &peers);
         tokio::select! {
             biased;
             found = self.find_own_cluster() => found,
@@ -335,13 +348,11 @@ impl<P: MemberFiles> Boot<P> {
     ) -> Option<BootstrapPlan> {
         let joins = self.membership.joins || identity != self.membership.identity;
         let base = self.files.initial_data();
-        let is_chosen = self.files.is_data_chosen();
         let waiting = &self.membership.waiting;
         loop {
             let needs_base = base.is_none() && !self.may_form();
             service.bootstrap_status().set_awaits_restore(needs_base && self.awaits_restore());
-            let data =
-                InitialData { base, is_forced: self.forces_new_cluster, is_chosen, needs_base };
+            let data = InitialData { base, is_forced: self.forces_new_cluster, needs_base };
             // The operator may give up a restore and run `member init` instead, and an attempt to do that may end.
             let permission_changed = async {
                 while self.may_form() != needs_base {
@@ -410,6 +421,10 @@ impl<P: MemberFiles> Boot<P> {
         };
         // The permission is used up even if the member turns out not to be new.
         self.files.forbid_forming().map_err(BootError::Files)?;
+        if plan.is_none() && own.is_some_and(|own| own.restore.is_some()) {
+            let path = self.files.set_restore_aside().map_err(BootError::Files)?;
+            return Err(BootError::RestoreSetAside(path));
+        }
         let plan = plan.ok_or(match own {
             Some(_) => BootError::StillRuns(identity.member_id),
             None if peers.removed_members().is_removed() => BootError::Removed,

@@ -1,6 +1,7 @@
 //! What the start of a member needs from its files. The server keeps them on a disk, and the simulation in memory.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_base::identity::Identity;
@@ -56,10 +57,11 @@ pub trait MemberFiles: Send + Sync {
         None
     }
 
-    /// Whether that data is the moment that `quoratectl backup restore` has chosen, and not one copy among several.
-    fn is_data_chosen(&self) -> bool {
-        false
-    }
+    /// Moves that data, which is a restored backup, to where no start finds it. Returns that place.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    fn set_restore_aside(&mut self) -> Result<PathBuf, Self::Error>;
 
     /// Turns the imported data into this member's state, for the cluster `incarnation` with `members`. Then records
     /// `identity` as the owner of the files, as `claim` does.

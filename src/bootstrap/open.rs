@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread;
 
 use quorate_base::config::{Config, StoredHost};
-use quorate_base::data_dir::{DataDir, DataDirError};
+use quorate_base::data_dir::{self, DataDir, DataDirError};
 use quorate_base::identity::Identity;
 use quorate_base::metrics::Metrics;
 use quorate_base::{limits, memory};
@@ -247,8 +247,14 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         self.data_import.as_ref().map(|data_import| data_import.initial_data)
     }
 
-    fn is_data_chosen(&self) -> bool {
-        self.data_import.as_ref().is_some_and(|data_import| data_import.is_chosen)
+    fn set_restore_aside(&mut self) -> Result<PathBuf, OpenError> {
+        // Dropping the import abandons the takeover of files that etcdutl has restored.
+        let has_etcd_format = self.data_import.take().is_some_and(|it| it.staging().is_some());
+        let Config { data_dir, wal_dir, self_repair, .. } = self.config;
+        if !self_repair {
+            import::restore::mark_unfinished(self.config)?;
+        }
+        Ok(data_dir::set_restore_aside(data_dir, wal_dir.as_deref(), has_etcd_format)?)
     }
 
     async fn import_data(

@@ -20,7 +20,7 @@ use quorate_proto::quorate::peer::peer_server::PeerServer;
 use quorate_raft::peers::{CoalescingStream, Peers, ReturnAddress};
 use quorate_raft::{MeteredService, PeerService, Timeouts, request_peer_urls};
 use quorate_tasks as tasks;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::accept::accept_all;
 use super::connection;
@@ -40,19 +40,45 @@ const MEMBERS_REQUEST_PAUSE: Duration = Duration::from_secs(1);
 /// The member, set once it has started.
 pub(crate) type MemberCell = Arc<OnceLock<Arc<Member>>>;
 
+/// What answers the RPCs. A member without data replaces it once it knows its ids.
+struct Rpcs {
+    service: MeteredService<PeerServer<PeerService>>,
+    peers: Arc<Peers>,
+}
+
+/// Returns the function that sets the service for RPCs. Its first call opens the peer ports, and the later ones also
+/// apply to the connections that are open.
+pub(crate) fn server(
+    mut listeners: Vec<Listener>,
+    tls_acceptor: Option<Arc<TlsAcceptor>>,
+    hosts: Arc<MemberHosts>,
+    cell: MemberCell,
+) -> impl FnMut(&Arc<PeerService>, &Arc<Peers>) {
+    let mut current: Option<watch::Sender<Rpcs>> = None;
+    move |service, peers| {
+        let service = PeerServer::from_arc(Arc::clone(service))
+            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
+        let service = MeteredService::new(service, Arc::clone(peers));
+        let rpcs = Rpcs { service, peers: Arc::clone(peers) };
+        if let Some(current) = &current {
+            current.send_replace(rpcs);
+            return;
+        }
+        let rpcs = current.insert(watch::Sender::new(rpcs)).subscribe();
+        follow_members(&hosts, rpcs.clone());
+        serve(std::mem::take(&mut listeners), tls_acceptor.as_ref(), rpcs, &cell);
+    }
+}
+
 /// Serves the peer ports on the current runtime, which runs on the raft thread: RPCs of other members, the pages
 /// of `api::http::peers`, and the report for the consoles of other members.
-pub(crate) fn serve(
+fn serve(
     listeners: Vec<Listener>,
     tls_acceptor: Option<&Arc<TlsAcceptor>>,
-    service: &Arc<PeerService>,
-    peers: &Arc<Peers>,
+    rpcs: watch::Receiver<Rpcs>,
     cell: &MemberCell,
 ) {
-    let service = PeerServer::from_arc(Arc::clone(service))
-        .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-    let service = MeteredService::new(service, Arc::clone(peers));
     let (sender, mut arrivals) = mpsc::unbounded_channel::<(DetachedSocket, SocketAddr)>();
     for listener in listeners {
         if let Err(error) = listener.listen() {
@@ -63,14 +89,14 @@ pub(crate) fn serve(
         tasks::spawn("peer-accept", accept_all(listener, tls_acceptor, sender));
     }
     let cell = Arc::clone(cell);
-    let timeouts = peers.timeouts();
+    let timeouts = rpcs.borrow().peers.timeouts();
     tasks::spawn("peer-arrival", async move {
         while let Some((arrival, from)) = arrivals.recv().await {
             if let Ok(socket) = arrival.attach() {
                 let connection = serve_peer(
                     socket,
                     ReturnAddress(from.ip()),
-                    service.clone(),
+                    rpcs.clone(),
                     Arc::clone(&cell),
                     timeouts,
                 );
@@ -81,14 +107,14 @@ pub(crate) fn serve(
 }
 
 /// Keeps the `hosts` by which the peer ports recognise members up to date.
-pub(crate) fn follow_members(hosts: &Arc<MemberHosts>, peers: &Arc<Peers>) {
-    let known = Arc::clone(peers);
-    hosts.follow(move || Url::hosts_of(&known.all_urls()));
+fn follow_members(hosts: &Arc<MemberHosts>, rpcs: watch::Receiver<Rpcs>) {
+    let known = rpcs.clone();
+    hosts.follow(move || Url::hosts_of(&known.borrow().peers.all_urls()));
     let hosts = Arc::clone(hosts);
-    let peers = Arc::clone(peers);
     tasks::spawn("member-hosts", async move {
         loop {
             hosts.wait_unknown_host().await;
+            let peers = Arc::clone(&rpcs.borrow().peers);
             hosts.set_reported(Url::hosts_of(&request_peer_urls(&peers).await));
             tokio::time::sleep(MEMBERS_REQUEST_PAUSE).await;
         }
@@ -98,14 +124,13 @@ pub(crate) fn follow_members(hosts: &Arc<MemberHosts>, peers: &Arc<Peers>) {
 async fn serve_peer(
     mut socket: Socket,
     address: ReturnAddress,
-    service: MeteredService<PeerServer<PeerService>>,
+    rpcs: watch::Receiver<Rpcs>,
     cell: MemberCell,
     timeouts: Timeouts,
 ) {
     if !connection::sends_in_time(&mut socket).await {
         return;
     }
-    let rpcs = TowerToHyperService::new(service);
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(refusal) = plain::access::refuse_at_peer_port(&request) {
             return std::future::ready(Ok(refusal.map(Either::Right)))
@@ -131,7 +156,7 @@ async fn serve_peer(
         }
         if is_http_2 && request.uri().path() != PEER_PORT_PATH {
             request.extensions_mut().insert(address);
-            let response = rpcs.call(request);
+            let response = TowerToHyperService::new(rpcs.borrow().service.clone()).call(request);
             return response.map_ok(|response| response.map(Either::Left)).left_future();
         }
         let page = plain::peers::handle(cell.get().map(|member| &**member), &request);

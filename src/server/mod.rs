@@ -173,7 +173,7 @@ impl Server {
         };
         let is_empty =
             data_dir.as_ref().is_ok_and(|dir| dir.identity().is_none()) && data_import.is_none();
-        // Such a member asks the others before it responds itself. Those of a new cluster would wait for each other.
+        // Such a member may resolve names or ask the others before it responds. Their calls should fail, not hang.
         if is_empty || config.self_repair {
             listeners.pause_peers();
         }
@@ -227,10 +227,8 @@ impl Server {
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
         let cell = MemberCell::default();
         let peer_ports = std::mem::take(&mut listeners.peers);
-        let serve = |service: &_, peers: &Arc<_>| {
-            peers::follow_members(&tls.member_hosts, peers);
-            peers::serve(peer_ports, tls_acceptor.as_ref(), service, peers, &cell);
-        };
+        let serve =
+            peers::server(peer_ports, tls_acceptor.clone(), tls.member_hosts, Arc::clone(&cell));
         let waits_for_operator = config.self_repair || import::restore::is_unfinished(&config);
         let prepared = tokio::select! {
             prepared = Box::pin(boot.prepare(serve)) => prepared,

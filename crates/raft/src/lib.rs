@@ -95,7 +95,7 @@ pub use node::clocks::Clocks;
 pub use node::start::NodeParts;
 pub use node::{AppendedEntry, Node};
 pub use options::{NodeOptions, StartError};
-pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus, Restore};
+pub use peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus, Moment, Restore};
 pub use peers::health::{Capacity, Health, Problem};
 pub use peers::{
     Connector, MeteredBody, MeteredService, PeerConnection, PeerError, PeerVersion, RemovedMembers,

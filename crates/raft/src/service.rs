@@ -34,6 +34,7 @@ use super::codec::{self, offload};
 use super::log::LogStore;
 use super::membership::empty_disk::is_blank;
 use super::membership::join::STARTING_BLANK;
+use super::membership::waiting::Waiting;
 use super::network::diverged;
 use super::node::Node;
 use super::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
@@ -72,6 +73,10 @@ pub type FrontEndReply = BoxFuture<'static, Box<dyn Any>>;
 /// `Standing`, `Recall` and `FateOfEntry` are refused until [`PeerService::set_node`] is called.
 pub struct PeerService {
     peers: Arc<Peers>,
+    /// Learns who calls while this member has no files.
+    waiting: Arc<Waiting>,
+    /// False until the member knows its ids. Those of `peers` are then only the ones from its flags.
+    has_identity: bool,
     bootstrap_status: BootstrapStatus,
     entry_status: Arc<EntryStatus>,
     log: OnceLock<LogStore>,
@@ -94,9 +99,21 @@ impl Running {
 
 impl PeerService {
     /// Creates the service. If the member has data, call [`PeerService::set_log`] before serving any request.
-    pub fn new(peers: Arc<Peers>) -> Arc<Self> {
+    pub fn new(peers: Arc<Peers>, waiting: Arc<Waiting>) -> Arc<Self> {
+        Self::create(peers, waiting, true)
+    }
+
+    /// The service of a member without files that still looks for its cluster. It refuses every call with the reason
+    /// that it has no data, so it is neither mistaken for its former self nor counted for a new cluster.
+    pub fn without_identity(peers: Arc<Peers>, waiting: Arc<Waiting>) -> Arc<Self> {
+        Self::create(peers, waiting, false)
+    }
+
+    fn create(peers: Arc<Peers>, waiting: Arc<Waiting>, has_identity: bool) -> Arc<Self> {
         Arc::new(PeerService {
             peers,
+            waiting,
+            has_identity,
             bootstrap_status: BootstrapStatus::default(),
             entry_status: Arc::default(),
             log: OnceLock::new(),
@@ -150,7 +167,7 @@ impl PeerService {
 
     /// Like [`PeerService::identify`]. `is_starting` is set for a call that a process makes only at its start.
     fn identify_caller<T>(&self, request: &Request<T>, is_starting: bool) -> Result<u64, Status> {
-        let from = self.peers.check(request.metadata())?;
+        let from = self.identified_peers()?.check(request.metadata())?;
         if let Some(address) = request.extensions().get::<ReturnAddress>() {
             self.peers.record_return_address(from, *address, is_starting);
         }
@@ -159,8 +176,12 @@ impl PeerService {
 
     /// Like [`PeerService::check`], for a call that only a leader makes.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(u64, &Running), Status> {
-        let from = self.peers.check_leader(request.metadata())?;
+        let from = self.identified_peers()?.check_leader(request.metadata())?;
         self.running(from).inspect_err(|_| *self.refused_leader_at.lock() = Some(clock::now()))
+    }
+
+    fn identified_peers(&self) -> Result<&Peers, Status> {
+        if self.has_identity { Ok(&self.peers) } else { Err(Status::unavailable(STARTING_BLANK)) }
     }
 
     fn running(&self, from: u64) -> Result<(u64, &Running), Status> {
@@ -353,6 +374,10 @@ impl Peer for PeerService {
         &self,
         request: Request<AwaitAppliedRequest>,
     ) -> Result<Response<AwaitAppliedReply>, Status> {
+        // The ids do not matter here: the caller knows this member under those that it has lost.
+        if self.log.get().is_none() && !Peers::is_misdirected(request.metadata()) {
+            self.waiting.record_call(&request.get_ref().peer_urls);
+        }
         let (_, running) = self.check(&request)?;
         running.node.health.wait_applied_or_stalled(request.get_ref().index).await;
         Ok(Response::new(AwaitAppliedReply {}))

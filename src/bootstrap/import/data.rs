@@ -22,8 +22,6 @@ pub(crate) struct DataImport {
     /// The cluster's members, and this member's identity among them.
     pub(crate) membership: InitialMembership,
     pub(crate) initial_data: BaseSnapshot,
-    /// See [`MemberFiles::is_data_chosen`](crate::bootstrap::MemberFiles::is_data_chosen).
-    pub(crate) is_chosen: bool,
     /// A database in etcd's format, or the directory of a state.
     pub(crate) file: PathBuf,
     pub(crate) bump_revision: i64,

@@ -18,7 +18,7 @@ use quorate_base::data_dir::{Contents, etcd_database};
 use quorate_base::identity::{ClusterId, Identity, MemberId};
 use quorate_base::tls::{self, Socket, Tls};
 use quorate_etcd_files::log::Log;
-use quorate_raft::BaseSnapshot;
+use quorate_raft::{BaseSnapshot, Restore};
 use quorate_tasks as tasks;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -103,7 +103,6 @@ pub(crate) fn find(config: &Config, tls: &Tls) -> Result<Option<DataImport>, Dat
         },
         initial_data,
         file,
-        is_chosen: false,
         bump_revision: 0,
         mark_compacted: false,
         is_copy: false,
@@ -156,7 +155,10 @@ impl EtcdFiles {
         let (term, index) = log.last.max(backup.applied());
         // The random id breaks ties between members whose last entry is the same. It does not matter which member wins,
         // because their data is equivalent.
-        let initial_data = BaseSnapshot { term, index, id: fastrand::u64(1..), restore: None };
+        let id = fastrand::u64(1..);
+        // Nothing shows whether etcdutl has restored the same file on another member.
+        let restore = (term <= RESTORED_TERM).then_some(Restore { digest: id, bump_revision: 0 });
+        let initial_data = BaseSnapshot { term, index, id, restore, moment: None };
         Ok(EtcdFiles { file, backup, log, initial_data })
     }
 }

@@ -17,7 +17,7 @@ use quorate_base::config::{Config, InitialCluster, Url};
 use quorate_base::data_dir::names::{
     DATABASE, RESTORE, RESTORE_OPTIONS, STATE, UNFINISHED_RESTORE,
 };
-use quorate_raft::{BaseSnapshot, Restore};
+use quorate_raft::{BaseSnapshot, Moment, Restore};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -49,6 +49,9 @@ struct RestoreOptions {
     position: Option<(u64, u64)>,
     /// The id of the history that `backup restore` has chosen.
     history: Option<u32>,
+    /// The time of the last write in that history's chosen moment.
+    #[serde(default)]
+    last_write_ms: u64,
 }
 
 /// Whether a restore into the data directory has begun, and has not succeeded.
@@ -101,6 +104,7 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         let restored = cluster.peer_urls(name).unwrap_or_default();
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
     }
+    let last_write_ms = options.last_write_ms;
     let RestoreOptions { bump_revision, mark_compacted, copy, sha256, position, history, .. } =
         options;
     let file = dir.join(if position.is_some() { STATE } else { DATABASE });
@@ -122,10 +126,10 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     let id = parent | u64::from(fastrand::u32(1..));
     let digest = parent | u64::from(hash.max(1));
     let restore = Some(Restore { digest, bump_revision: bump_revision.cast_unsigned() });
+    let moment = history.map(|history| Moment { history, index, last_write_ms });
     Ok(Some(DataImport {
         membership,
-        initial_data: BaseSnapshot { term, index, id, restore },
-        is_chosen: history.is_some(),
+        initial_data: BaseSnapshot { term, index, id, restore, moment },
         file,
         bump_revision,
         mark_compacted,

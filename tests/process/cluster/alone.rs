@@ -15,7 +15,9 @@ use support::server::{MemberAddresses, Server, program_under_test};
 use support::skip::oracle;
 use support::wait::until_true;
 
-use super::formations::{EXISTING, Machines, TIMEOUT, assert_refuses, assert_serve, stop, write};
+use super::formations::{
+    EXISTING, Machines, SET_ASIDE, TIMEOUT, assert_refuses, assert_serve, stop, write,
+};
 use super::members::add;
 
 const READY: &str = "ready to serve client requests";
@@ -60,12 +62,19 @@ async fn assert_kept_out(member: &Server) {
     .await;
 }
 
-/// Restores the first member of a grown cluster with its own flags. That cluster runs `machines.program` with `flags`.
+/// Restores the first member of a grown cluster with its own flags, while that cluster is down. The cluster runs
+/// `machines.program` with `flags`.
 pub(crate) async fn assert_restored_member_is_kept_out(mut machines: Machines, flags: &[&str]) {
     let mut others = make_last_lead(grow(&machines, flags).await).await;
-    others.remove(0).kill().await;
+    for member in &mut others {
+        member.kill().await;
+    }
+    others.remove(0);
     restore_first(&machines);
     machines.program = program_under_test();
+    assert_serve(&mut [machines.start_with(0, 0..1, flags)], &["saved"]).await;
+    others.iter_mut().for_each(Server::restart);
+    assert_serve(&mut others, &["grown"]).await;
     for _ in 0..2 {
         let restored = machines.start_with(0, 0..1, flags);
         assert_kept_out(&restored).await;
@@ -90,6 +99,18 @@ async fn member_restored_by_etcdutl_is_kept_out_of_a_cluster_with_other_ids() {
     let mut machines = Machines::new(&program_under_test()).await;
     machines.ctl = etcdutl.into();
     assert_restored_member_is_kept_out(machines, &["--initial-cluster-token=other"]).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn restore_for_one_member_is_set_aside_if_its_cluster_calls() {
+    let machines = Machines::new(&program_under_test()).await;
+    let mut others = make_last_lead(grow(&machines, &[]).await).await;
+    others.remove(0).kill().await;
+    restore_first(&machines);
+    assert_refuses(machines.start_with(0, 0..1, &[]), SET_ASIDE).await;
+    assert_refuses(machines.start_with(0, 0..1, &[]), "has already been bootstrapped").await;
+    assert_serve(&mut others, &["grown"]).await;
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 pub(super) const ALONE: &str = "has never had another member";
 const BESIDE: &str = "forms no cluster beside the data at";
+pub(super) const SET_ASIDE: &str = "already running with other data. It is set aside in";
 const FAILED: &str = "a restore has failed or is incomplete";
 
 /// Three machines, and a snapshot with the key `saved`.
@@ -144,6 +145,13 @@ pub(crate) async fn assert_serve(members: &mut [Server], keys: &[&str]) {
 pub(super) async fn assert_refuses(mut member: Server, reason: &str) {
     assert_eq!(member.until_exit(TIMEOUT).await.code(), Some(1));
     member.until_line(reason, TIMEOUT).await;
+}
+
+/// The directory in `data_dir` that has a refused restore.
+pub(crate) fn find_set_aside(data_dir: &Path) -> PathBuf {
+    let mut names = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().file_name());
+    let name = names.find(|name| name.to_string_lossy().starts_with("old-restore-"));
+    data_dir.join(name.expect("the restore is kept"))
 }
 
 /// The forgotten machine runs during the second restore, and would tell `a` that it was removed.
@@ -311,19 +319,36 @@ async fn outdated_list_of_an_etcd_only_warns() {
 /// Regression: members that were restored with different lists served two clusters.
 #[tokio::test]
 #[ignore = "slow"]
-async fn restore_waits_while_a_listed_member_serves_alone() {
+async fn restore_is_set_aside_if_a_listed_member_serves_alone() {
     let machines = Machines::new(&program_under_test()).await;
     output(&mut machines.restore_command(0, 0..1));
     let mut alone = machines.start_with(0, 0..1, &[]);
     alone.until_ready().await;
     machines.restore(1..3);
-    let mut members = [1, 2].map(|at| machines.start(at));
-    for member in &members {
-        let line = member.until_line("serves another cluster", TIMEOUT).await;
-        assert!(line.contains("this member waits"), "{line}");
+    for member in [1, 2].map(|at| machines.start(at)) {
+        member.until_line("serves another cluster", TIMEOUT).await;
+        assert_refuses(member, SET_ASIDE).await;
     }
     alone.kill().await;
-    assert_serve(&mut members, &["saved"]).await;
+    for member in &[1, 2].map(|at| machines.start(at)) {
+        member.until_line(FAILED, TIMEOUT).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn restore_by_etcdutl_is_set_aside_beside_its_running_cluster() {
+    let Some(etcdutl) = oracle("ETCDUTL") else { return };
+    let mut machines = Machines::new(&program_under_test()).await;
+    machines.ctl = etcdutl.into();
+    let mut members = [0, 1, 2].map(|at| machines.start(at));
+    assert_serve(&mut members, &[]).await;
+    stop(&mut members[0]).await;
+    machines.restore(0..1);
+    assert_refuses(machines.start(0), SET_ASIDE).await;
+    let kept = find_set_aside(&machines.dir(0));
+    assert!(kept.join("member/snap/db").exists());
+    assert_refuses(machines.start(0), "has already been bootstrapped").await;
 }
 
 /// Short timeouts, so that a new cluster soon stops waiting for a member that does not respond.

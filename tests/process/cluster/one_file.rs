@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use quorate_proto::quorate::operate::{
 };
 use serde_json::{Value, json};
 use support::certificates::Authority;
-use support::client::{channel, http_get, http_request};
+use support::client::{channel, http_get, http_request, save};
 use support::ctl::{command_line, ctl, stdout, try_ctl};
 use support::load::{Clients, Load};
 use support::ports::free_port;
@@ -114,6 +115,24 @@ impl Machines {
         }
     }
 
+    /// Stops the member of `machine`, and deletes its data.
+    async fn wipe(&mut self, machine: char) {
+        self.member(machine).kill().await;
+        fs::remove_dir_all(self.data_dir(machine)).unwrap();
+    }
+
+    /// Restores `file` on `machine`, for a cluster of `list`.
+    fn restore(&self, file: &Path, machine: char, list: &str) {
+        let name = |machine: char| self.hosts(&machine.to_string());
+        let entry = |machine| format!("{}={}", name(machine), self.url(machine, self.peer_port));
+        stdout(Command::new(quoratectl()).args(["snapshot", "restore"]).arg(file).args([
+            format!("--data-dir={}", self.data_dir(machine).display()),
+            format!("--name={}", name(machine)),
+            format!("--initial-cluster={}", Vec::from_iter(list.chars().map(entry)).join(",")),
+            format!("--initial-advertise-peer-urls={}", self.url(machine, self.peer_port)),
+        ]));
+    }
+
     fn certificates(&self, name: &str) -> String {
         self.dir.path().join("certs").join(name).display().to_string()
     }
@@ -148,7 +167,12 @@ fn json_of(endpoints: &str, line: &str) -> Value {
 #[tokio::test]
 async fn waiting_members_say_why_and_form_a_cluster_once() {
     let mut machines = Machines::new();
-    machines.start("123", "123").await;
+    machines.start("12", "123").await;
+    let silent = machines.url('3', machines.peer_port);
+    let line = machines.member('1').until_line(&silent, TIMEOUT).await;
+    assert!(line.contains("Connection refused") && !line.contains("member init"), "{line}");
+    machines.start("3", "123").await;
+    machines.member('1').until_line("quoratectl member init", TIMEOUT).await;
     let first = machines.endpoints("1");
     for path in ["/health", "/readyz", "/v3/kv/range"] {
         let (head, body) = http_request(&first, "GET", path, "").await;
@@ -283,6 +307,30 @@ async fn init_needs_no_certificate_where_none_names_a_user() {
     }
 }
 
+/// Regression: the member hid the error, and advised `member init` or a restore.
+#[tokio::test]
+async fn waiting_member_names_a_certificate_that_it_cannot_verify() {
+    let mut machines = Machines { has_tls: true, ..Machines::new() };
+    let [known, foreign] = ["1", "2"].map(|machine| machines.hosts(machine));
+    for (host, dir) in [(&known, ""), (&foreign, "other")] {
+        stdout(Command::new(quoratectl()).args([
+            "cert",
+            "init",
+            host,
+            "--dir",
+            &machines.certificates(dir),
+        ]));
+    }
+    fs::rename(machines.certificates(&format!("other/{foreign}")), machines.certificates(&foreign))
+        .unwrap();
+    machines.start("12", "12").await;
+    let error = format!("{}: invalid peer certificate", machines.url('1', machines.peer_port));
+    machines.member('2').until_line(&error, TIMEOUT).await;
+    for advice in ["member init", "restore a backup"] {
+        assert_eq!(machines.member('2').line(advice), None);
+    }
+}
+
 /// etcd's client spreads its calls over all endpoints that accept them, and does not repeat a refused write.
 #[tokio::test]
 #[ignore = "slow"]
@@ -399,14 +447,20 @@ async fn apply_finishes_a_change_that_was_begun_and_leaves_replicas() {
         machines.member('4').line("quoratectl member replace")
     })
     .await;
-    // With this list it finds no cluster, so it stays a learner, as after an `apply` that was killed.
-    machines.start("4", "4").await;
+    // It stays a learner while it is down, as after an `apply` that was killed.
+    machines.member('4').kill().await;
     let line = format!(
         "member replace {replaced} --no-wait --peer-urls={}",
         machines.url('4', machines.peer_port)
     );
     ctl(&endpoints, &line);
-    assert!(machines.apply("1", "124", "--yes").unwrap().contains("1. wait until"));
+    let mut apply =
+        command_line(&endpoints, &format!("member apply {} --yes", machines.hosts("124")));
+    let mut apply = apply.stdout(Stdio::piped()).spawn().unwrap();
+    let mut printed = BufReader::new(apply.stdout.take().unwrap()).lines();
+    assert!(printed.next().unwrap().unwrap().contains("1. wait until"));
+    machines.launch('4', "4");
+    assert!(apply.wait().unwrap().success());
     assert_eq!(machines.voters("1"), "124");
     assert!(machines.apply("1", "1245", "--yes").unwrap().contains("nothing was changed"));
     ctl(&endpoints, &format!("member remove {}", machines.hosts("5")));
@@ -423,20 +477,64 @@ async fn member_that_its_list_lacks_keeps_its_identity() {
     assert!(machines.member('3').line("is missing from --quorate-members").is_some());
     assert_eq!(ctl(&machines.endpoints("3"), "member list"), before);
 
-    // An outdated list suffices for self-repair while one of its hosts is a member.
-    machines.member('2').kill().await;
-    fs::remove_dir_all(machines.data_dir('2')).unwrap();
-    machines.launch('2', "1278");
-    machines.member('2').until_ready().await;
-    assert_eq!(machines.voters("2"), "123");
+    // Any list suffices for self-repair. If none of its hosts is a member, the cluster introduces itself.
+    for list in ["1278", "278", "2"] {
+        machines.wipe('2').await;
+        machines.launch('2', list);
+        machines.member('2').until_ready().await;
+        until_true("it votes again", async || machines.voters("2") == "123").await;
+    }
+}
 
-    // Otherwise, `apply` tells the member where its cluster is.
-    machines.member('2').kill().await;
-    fs::remove_dir_all(machines.data_dir('2')).unwrap();
-    machines.start("2", "278").await;
-    until_true("it is introduced", async || {
-        machines.apply("1", "123", "--yes").is_ok_and(|it| it.contains("was told"))
+/// Regression: a restore formed a second cluster with retired machines, which were all that its list had.
+#[tokio::test]
+#[ignore = "slow"]
+async fn restore_with_an_outdated_list_forms_no_second_cluster() {
+    let mut machines = Machines::formed("123").await;
+    let file = machines.dir.path().join("snapshot.db");
+    fs::write(&file, save(&machines.endpoints("1")).await).unwrap();
+    machines.start("45", "145").await;
+    machines.apply("1", "145", "--yes --allow-removal").unwrap();
+    ctl(&machines.endpoints("4"), "put key acknowledged");
+    for machine in "123".chars() {
+        machines.wipe(machine).await;
+    }
+    machines.start("23", "123").await;
+
+    // The restore waits while the cluster that calls has no majority, and gives up once that has one.
+    machines.member('5').kill().await;
+    machines.restore(&file, '1', "123");
+    machines.launch('1', "123");
+    let caller = format!("{}, which calls this member", machines.url('4', machines.peer_port));
+    machines.member('1').until_line(&caller, TIMEOUT).await;
+    machines.launch('5', "145");
+    assert_eq!(machines.member('1').until_exit(TIMEOUT).await.code(), Some(1));
+    machines.member('1').until_line("It is set aside", TIMEOUT).await;
+
+    machines.launch('1', "123");
+    machines.member('1').until_ready().await;
+    assert_eq!(ctl(&machines.endpoints("1"), "get key --print-value-only"), "acknowledged\n");
+    for machine in "23".chars() {
+        assert_eq!(machines.member(machine).line("ready to serve"), None);
+    }
+}
+
+/// Regression: the member did not find itself in the cluster, because it was about to be replaced.
+#[tokio::test]
+#[ignore = "slow"]
+async fn abandoned_replacement_does_not_block_self_repair() {
+    let mut machines = Machines::formed("123").await;
+    machines.wipe('3').await;
+    let abandoned = machines.url('4', machines.peer_port);
+    let replace =
+        format!("member replace {} --no-wait --peer-urls={abandoned}", machines.hosts("3"));
+    ctl(&machines.endpoints("1"), &replace);
+    machines.launch('3', "123");
+    machines.member('3').until_ready().await;
+    until_true("it has taken the place of both", async || {
+        let list = ctl(&machines.endpoints("3"), "member list");
+        list.lines().count() == 3 && !list.contains(&abandoned)
     })
     .await;
-    machines.member('2').until_ready().await;
+    assert_eq!(machines.voters("3"), "123");
 }

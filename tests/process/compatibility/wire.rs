@@ -23,9 +23,9 @@ use quorate_proto::quorate::command::{
 use quorate_proto::quorate::peer::append_response::Outcome;
 use quorate_proto::quorate::peer::snapshot_frame::Body as Frame;
 use quorate_proto::quorate::peer::{
-    AppendRequest, AppendResponse, Base, ConfirmReply, ConfirmRequest, Entry, ForwardOutcome,
-    ForwardReply, ForwardRequest, LeaseRenewReply, LeaseRenewRequest, LeaseTime,
-    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, LogId, MaybeLogId, Membership, Node,
+    AppendRequest, AppendResponse, AwaitAppliedRequest, Base, ConfirmReply, ConfirmRequest, Entry,
+    ForwardOutcome, ForwardReply, ForwardRequest, LeaseRenewReply, LeaseRenewRequest, LeaseTime,
+    LeaseTimeToLiveReply, LeaseTimeToLiveRequest, LogId, MaybeLogId, Membership, Moment, Node,
     ProposeRequest, ReadIndexReply, RedisEndpoint, RedisStatusReply, RejoinReply, RejoinRequest,
     SnapshotBlock, SnapshotFooter, SnapshotFrame, SnapshotHeader, SnapshotRecords, SnapshotReply,
     Standing, StandingReply, StoredMembership, StoredVote, TransferLeaderReply,
@@ -286,7 +286,7 @@ fn messages_of_level_1(lines: &mut Lines) {
     let gone = RedisVersion { database: 3, key: "key".into(), version: 300 };
     let evicted = RedisCommands { evicted: vec![gone], ..RedisCommands::default() };
     lines.message("command_redis_evicted", &Command::from(Body::Redis(evicted)));
-    let base = Some(Base { id: 1 << 63, term: 300, index: 1 });
+    let base = Some(Base { id: 1 << 63, term: 300, index: 1, moment: None });
     let reply = StandingReply { standing: Standing::Blank.into(), base, begins_empty: false };
     lines.message("standing_reply_with_base", &reply);
 }
@@ -326,6 +326,14 @@ fn messages_of_streams(lines: &mut Lines) {
     }
 }
 
+/// Fields that members without data exchange.
+fn messages_of_starts(lines: &mut Lines) {
+    let moment = Some(Moment { history: 1 << 31, index: 1, last_write_ms: 300 });
+    lines.message("base_with_moment", &Base { id: 1 << 63, term: 300, index: 1, moment });
+    let probe = AwaitAppliedRequest { index: 300, peer_urls: vec!["http://a:1".to_owned()] };
+    lines.message("await_applied_request", &probe);
+}
+
 #[test]
 fn messages_of_format_1_are_written_and_read() {
     check("format-1", |lines| {
@@ -341,6 +349,7 @@ fn messages_of_format_2_are_written_and_read() {
         messages_of_level_1(lines);
         messages_of_redis(lines);
         messages_of_streams(lines);
+        messages_of_starts(lines);
     });
 }
 

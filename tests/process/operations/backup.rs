@@ -264,7 +264,7 @@ async fn one_member_of_three_starts_alone_from_a_backup() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn late_backup_is_kept() {
+async fn late_backup_is_set_aside() {
     let scratch = TempDir::new().unwrap();
     let (source, file) = saved(scratch.path()).await;
     drop(source);
@@ -278,7 +278,8 @@ async fn late_backup_is_kept() {
     assert_eq!(late.until_exit(DEADLINE).await.code(), Some(1));
     late.until_line("was not imported: its cluster is already running with other data", DEADLINE)
         .await;
-    assert!(data_dir(2).join("restore/db").exists());
+    let kept = crate::cluster::formations::find_set_aside(&data_dir(2));
+    assert!(kept.join("restore/db").exists() && !data_dir(2).join("restore").exists());
 }
 
 /// Regression: members with TLS that were restored with `http://` waited for each other forever.

@@ -95,7 +95,7 @@ pub const ETCD_GUARD: &str = "quorate.wal";
 /// Precedes the time in the name of a directory with files that self-repair has set aside.
 pub const DAMAGED_PREFIX: &str = "damaged-";
 
-/// The same for files that `quoratectl` has set aside or copied.
+/// The same for files that `quoratectl` has set aside or copied, and for a restore that a member has refused.
 pub const OLD_PREFIX: &str = "old-";
 
 /// Such a copy until it is complete.

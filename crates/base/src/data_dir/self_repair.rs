@@ -4,6 +4,7 @@
 //! ```text
 //! <data-dir>/damaged-<time>/member/          damaged or diverged files, which are never deleted
 //! <wal-dir>/damaged-<time>/{IDENTITY,wal/}   the same for a log outside of the data directory
+//! <data-dir>/old-restore-<time>/             a restore that has met a running cluster
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -13,8 +14,10 @@ use std::{fs, io};
 use quorate_tasks::clock;
 
 use super::files::{create_synced, lock, sync};
-use super::names::{CONTINUE_ALONE, DAMAGED_PREFIX, DIVERGED, IDENTITY, INIT, MEMBER, WAL};
-use super::{DataDir, DataDirError, at};
+use super::names::{
+    CONTINUE_ALONE, DAMAGED_PREFIX, DIVERGED, IDENTITY, INIT, MEMBER, OLD_PREFIX, RESTORE, WAL,
+};
+use super::{DataDir, DataDirError, at, log_entries};
 
 /// The cluster may have recovered since an older request.
 const CONTINUE_ALONE_LIFETIME: Duration = Duration::from_secs(3600);
@@ -112,6 +115,22 @@ pub fn set_aside(data_dir: &Path, wal_dir: Option<&Path>) -> Result<PathBuf, Dat
         move_into(home, &name, &[IDENTITY, WAL])?;
     }
     move_into(data_dir, &name, &[MEMBER])
+}
+
+/// Moves a restore that was refused into a new subdirectory of `data_dir`, and returns that. One that `has_etcd_format`
+/// is laid out like the files of an etcd, and may have a log in `wal_dir`.
+pub fn set_restore_aside(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    has_etcd_format: bool,
+) -> Result<PathBuf, DataDirError> {
+    let name = format!("{OLD_PREFIX}restore-{}", clock::unix_ms());
+    let kept = move_into(data_dir, &name, &[if has_etcd_format { MEMBER } else { RESTORE }])?;
+    if let Some(home) = wal_dir.filter(|home| has_etcd_format && home.exists()) {
+        let entries = log_entries(home).map_err(at(home))?;
+        move_into(home, &name, &Vec::from_iter(entries.iter().filter_map(|name| name.to_str())))?;
+    }
+    Ok(kept)
 }
 
 /// Durably moves those of `entries` that exist in `dir` to its new subdirectory `name`.

@@ -232,7 +232,12 @@ fn since_epoch() -> Duration {
 
 /// The current time, in the format of log lines.
 pub fn timestamp() -> impl fmt::Display {
-    Timestamp(since_epoch())
+    timestamp_at(since_epoch())
+}
+
+/// A Unix time, in the same format.
+pub fn timestamp_at(since_1970: Duration) -> impl fmt::Display {
+    Timestamp(since_1970)
 }
 
 /// The keys that every line has.

@@ -180,6 +180,7 @@ impl MomentArgs {
                 }
             };
             fetched.source.history = Some(plan.history().0);
+            fetched.source.last_write_ms = fetched.time.unix_ms;
             Ok(fetched)
         })?;
         let Fetched { status, time, is_time_exact, report, .. } = &mut fetched;

@@ -99,6 +99,8 @@ pub(crate) struct Source {
     pub(crate) position: Option<(u64, u64)>,
     /// The history of a backup that the data belongs to.
     pub(crate) history: Option<u32>,
+    /// The time of the last write in the moment that was chosen from that history; otherwise 0.
+    pub(crate) last_write_ms: u64,
     /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
     pub(crate) bump_revision: u64,
     /// The voters of a rebuilt state; `None` for a snapshot file.
@@ -264,6 +266,7 @@ pub(crate) fn create(
             "sha256": source.sha256,
             "position": source.position,
             "history": source.history,
+            "last-write-ms": source.last_write_ms,
         });
         match source.is_copy {
             true => plan["copy"] = true.into(),

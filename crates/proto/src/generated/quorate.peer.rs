@@ -375,6 +375,22 @@ pub struct Base {
     pub term: u64,
     #[prost(uint64, tag = "3")]
     pub index: u64,
+    /// Set if `quoratectl backup restore` has chosen the data.
+    #[prost(message, optional, tag = "4")]
+    pub moment: ::core::option::Option<Moment>,
+}
+/// A moment in a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Moment {
+    /// The id of the backup history.
+    #[prost(fixed32, tag = "1")]
+    pub history: u32,
+    /// The last log entry that the moment includes.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The time of its last write, in milliseconds of Unix time; 0 if it is unknown.
+    #[prost(uint64, tag = "3")]
+    pub last_write_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HashRequest {
@@ -624,10 +640,14 @@ pub struct RecordReadsRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordReadsReply {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitAppliedRequest {
     #[prost(uint64, tag = "1")]
     pub index: u64,
+    /// The sender's peer URLs, if it is a voter and its last call has failed. The receiver may have lost its data, and then
+    /// looks for its cluster there.
+    #[prost(string, repeated, tag = "2")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitAppliedReply {}

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -160,11 +161,16 @@ impl Membership {
         expected: &[u64],
         is_self_repair: bool,
     ) -> Result<ChangeReply, ChangeRefusal> {
-        if is_self_repair
-            && let Change::Add(AddMember { replaces, .. }) = change
-            && self.engine.peers.responds(*replaces).await
-        {
-            return Err(ChangeRefusal::UrlInUse);
+        if is_self_repair && let Change::Add(AddMember { replaces, peer_urls, .. }) = change {
+            // These differ if the caller takes the place of its pending replacement.
+            let membership = self.engine.membership();
+            let former = membership
+                .nodes()
+                .filter(|(id, node)| *id == replaces || node.peer_urls == *peer_urls);
+            let calls = Vec::from_iter(former.map(|(id, _)| self.engine.peers.responds(*id)));
+            if join_all(calls).await.contains(&true) {
+                return Err(ChangeRefusal::UrlInUse);
+            }
         }
         self.change(change, expected).await
     }

@@ -20,7 +20,8 @@
 //! has made the snapshot the state of the cluster. If any member has a base snapshot, only members with a base snapshot
 //! count towards the majority. The reason is that etcd stores every acknowledged write on a majority of its members. So
 //! only the base snapshots of a majority are certain to include all acknowledged writes. The exception is a moment that
-//! `quoratectl backup restore` has chosen, which needs to be on only one member.
+//! `quoratectl backup restore` has chosen, which needs to be on only one member, and never loses to newer data; see
+//! `restore`.
 //!
 //! Among copies of one backup, the random id determines the owner. The others then import their own copies at the same
 //! time, under the owner's id. An id is stored only with a finished import, so a later restore does not get it again.
@@ -42,8 +43,8 @@ use quorate_tasks::clock;
 use tonic::{Code, Status};
 
 use super::Membership;
-use super::join::{LogProbe, probe_log};
-use super::restore::{Answer, OtherCluster, ignore_other_clusters, is_left_over};
+use super::join::{LogProbe, is_from_empty_member, probe_log};
+use super::restore::{self, Answer, OtherCluster};
 use super::waiting::Waiting;
 use crate::log::LogStore;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan, BootstrapStatus};
@@ -79,8 +80,6 @@ pub struct InitialData {
     /// Set by `--force-new-cluster`, which declares that the majority is permanently lost. With the flag, a member that
     /// has a base snapshot does not wait for a majority.
     pub is_forced: bool,
-    /// Whether no other member is expected to have newer data, so that those without any count towards the majority.
-    pub is_chosen: bool,
     /// Whether this member must not help to form a cluster without data.
     pub needs_base: bool,
 }
@@ -92,13 +91,16 @@ pub struct InitialData {
 pub async fn bootstrap_plan(
     peers: &Peers,
     bootstrap_status: &BootstrapStatus,
-    InitialData { base: own, is_forced, is_chosen, needs_base }: InitialData,
+    InitialData { base: own, is_forced, needs_base }: InitialData,
     others: &[u64],
     waiting: &Waiting,
 ) -> Option<BootstrapPlan> {
     let election_timeout = peers.timeouts().election;
     bootstrap_status.set_base(own);
-    let mut survey = Survey::new(own, others);
+    if own.is_some_and(|own| own.restore.is_some()) {
+        tokio::time::sleep(restore::call_wait(peers.timeouts())).await;
+    }
+    let mut survey = Survey::new(peers.member_id(), own, others);
     survey.needs_majority = !(is_forced && own.is_some());
     // Reports of a removal are evaluated below, once it is known whose they are.
     peers.version().require_proof(true);
@@ -107,12 +109,7 @@ pub async fn bootstrap_plan(
         let timeout = peers.timeouts().join();
         let earlier_callers = bootstrap_status.callers();
         let mut answers = join_all(others.iter().map(|id| peers.standing(*id, own, timeout))).await;
-        let other_cluster =
-            ignore_other_clusters(peers, others, &mut answers, own.is_some() && !is_forced).await;
-        if answers.iter().any(|answer| answer.as_ref().is_err_and(RemovedMembers::is_refusal)) {
-            peers.removed_members().set_removed();
-            return None;
-        }
+        survey.check_other_clusters(peers, &mut answers, waiting).await?;
         survey.record_data(peers, &answers).await;
         let now = clock::now();
         let callers = bootstrap_status.callers();
@@ -122,21 +119,17 @@ pub async fn bootstrap_plan(
         }
         survey.record(&answers, &callers, now);
         let max_wait = survey.max_wait(&answers) * election_timeout;
-        let errors = failures(peers, others, &answers);
+        let errors = survey.failures(peers, &answers);
         let answers: Vec<Option<Answer>> = answers.into_iter().map(Result::ok).collect();
-        if own.is_some_and(|own| !is_forced && is_left_over(own, is_chosen, &answers)) {
+        if own.is_some_and(|own| !is_forced && restore::is_left_over(own, &answers)) {
             survey.own = own.map(BaseSnapshot::withdrawn);
             bootstrap_status.set_base(survey.own);
             continue;
         }
         let waited = now.saturating_duration_since(survey.since);
-        let round = Round {
-            is_chosen,
-            needs_base,
-            other_cluster,
-            ..survey.round(&answers, waited < max_wait)
-        };
+        let round = Round { needs_base, ..survey.round(&answers, waited < max_wait) };
         match round.finding() {
+            Finding::New(base) if survey.misses_moment(base) => return None,
             Finding::New(base) => {
                 let imports = |base| own.is_some_and(|own| own.has_data_of(&base));
                 let published = base.map(|base| if imports(base) { base.selected() } else { base });
@@ -159,6 +152,7 @@ pub async fn bootstrap_plan(
 
 /// What this member has learned so far.
 struct Survey<'a> {
+    member_id: u64,
     own: Option<BaseSnapshot>,
     others: &'a [u64],
     /// The base snapshot that each known member last reported.
@@ -167,6 +161,11 @@ struct Survey<'a> {
     failed_restores: BTreeMap<u64, bool>,
     /// The members whose last response has shown data. That still counts while they are silent, as during a restart.
     with_data: BTreeSet<u64>,
+    /// The URLs of the members with data that call this one, although the list lacks them.
+    callers_with_data: Vec<String>,
+    other_cluster: OtherCluster,
+    /// Whether all members have responded in the last round that they have no data.
+    are_all_empty: bool,
     /// When a member was last added to `bases`; initially the start of the survey.
     since: Instant,
     logged_at: Option<Instant>,
@@ -174,17 +173,67 @@ struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn new(own: Option<BaseSnapshot>, others: &'a [u64]) -> Survey<'a> {
+    fn new(member_id: u64, own: Option<BaseSnapshot>, others: &'a [u64]) -> Survey<'a> {
         Survey {
+            member_id,
             own,
             others,
             bases: BTreeMap::new(),
             failed_restores: BTreeMap::new(),
             with_data: BTreeSet::new(),
+            callers_with_data: Vec::new(),
+            other_cluster: OtherCluster::Absent,
+            are_all_empty: false,
             since: clock::now(),
             logged_at: None,
             needs_majority: true,
         }
+    }
+
+    /// Looks for members of other clusters, among the `answers` and the callers. Returns `None` if this member was
+    /// removed, or must not form a cluster beside one that is running.
+    async fn check_other_clusters(
+        &mut self,
+        peers: &Peers,
+        answers: &mut [Result<Answer, Status>],
+        waiting: &Waiting,
+    ) -> Option<()> {
+        let has_base = self.own.is_some();
+        let may_form = has_base && self.needs_majority;
+        self.other_cluster =
+            restore::ignore_other_clusters(peers, self.others, answers, may_form).await;
+        if self.other_cluster == OtherCluster::Serving {
+            return None;
+        }
+        if answers.iter().any(|answer| answer.as_ref().is_err_and(RemovedMembers::is_refusal)) {
+            peers.removed_members().set_removed();
+            return None;
+        }
+        self.callers_with_data.clear();
+        if !is_confirmed(answers) {
+            self.callers_with_data = restore::callers_with_data(peers, waiting, has_base).await?;
+        }
+        if has_base && !self.callers_with_data.is_empty() {
+            self.other_cluster = OtherCluster::Ignored;
+        }
+        Some(())
+    }
+
+    /// Whether the cluster has started with `base`, although this member has restored another moment.
+    fn misses_moment(&self, base: Option<BaseSnapshot>) -> bool {
+        let conflict = self
+            .own
+            .zip(base)
+            .filter(|(own, base)| own.restore.is_some() && own.conflicts_with(base));
+        let Some((own, base)) = conflict else { return false };
+        tracing::warn!("this member has restored {own}, but the cluster has started with {base}");
+        true
+    }
+
+    /// Two members with different moments. A silent member's last report counts.
+    fn conflict(&self) -> Option<[(u64, BaseSnapshot); 2]> {
+        let all = [(&self.member_id, &self.own)].into_iter().chain(&self.bases);
+        restore::find_conflict(&Vec::from_iter(all.filter_map(|(id, base)| Some((*id, (*base)?)))))
     }
 
     fn record(
@@ -193,6 +242,10 @@ impl<'a> Survey<'a> {
         callers: &BTreeMap<u64, Option<BaseSnapshot>>,
         now: Instant,
     ) {
+        self.are_all_empty = answers.iter().all(|answer| match answer {
+            Ok((standing, _)) => *standing == Standing::Blank,
+            Err(status) => is_from_empty_member(status),
+        });
         for (other, answer) in self.others.iter().zip(answers) {
             if let Ok((_, plan)) = answer {
                 self.failed_restores.insert(*other, plan.awaits_restore);
@@ -209,8 +262,7 @@ impl<'a> Survey<'a> {
     /// Records which members have data, according to their `answers`. That does not matter to a member that a running
     /// cluster expects. For one with imported data, `restore` decides.
     async fn record_data(&mut self, peers: &Peers, answers: &[Result<Answer, Status>]) {
-        let is_new = answers.iter().flatten().any(|(standing, _)| *standing == Standing::New);
-        if self.own.is_some() || is_new {
+        if self.own.is_some() || is_confirmed(answers) {
             return;
         }
         let checks = self.others.iter().zip(answers).map(|(id, answer)| log_of(peers, *id, answer));
@@ -237,6 +289,10 @@ impl<'a> Survey<'a> {
             );
             tracing::warn!("{reason}");
             reason
+        } else if let Some(conflict) = self.conflict() {
+            let reason = restore::describe_conflict(peers, conflict);
+            tracing::warn!("{reason}");
+            reason
         } else if round.has_other_data && round.count(Standing::Unsure) == 0 {
             self.log_other_data(peers)
         } else {
@@ -248,7 +304,8 @@ impl<'a> Survey<'a> {
     /// message.
     fn log_other_data(&self, peers: &Peers) -> String {
         let urls = |id: &u64| peers.urls(*id).unwrap_or_default().join(",");
-        let others = Vec::from_iter(self.with_data.iter().map(urls)).join(" and ");
+        let others = self.with_data.iter().map(urls).chain(self.callers_with_data.iter().cloned());
+        let others = Vec::from_iter(others).join(" and ");
         let own = urls(&peers.member_id());
         let reason = format!(
             "this member has no data, and forms no cluster beside the data at {others}. If that data is wanted, add \
@@ -261,6 +318,18 @@ impl<'a> Survey<'a> {
         reason
     }
 
+    /// The URLs of the silent members and of the callers with data, each with its problem; `None` if there are none.
+    fn failures(&self, peers: &Peers, answers: &[Result<Answer, Status>]) -> Option<String> {
+        let silent = self.others.iter().zip(answers).filter_map(|(other, answer)| {
+            let reason = failure_reason(answer.as_ref().err()?);
+            let urls = peers.urls(*other).unwrap_or_default().join(",");
+            Some(format!("{urls}: {reason}"))
+        });
+        let callers = self.callers_with_data.iter().map(|url| restore::describe_caller(url));
+        let failures = Vec::from_iter(silent.chain(callers)).join("; ");
+        (!failures.is_empty()).then_some(failures)
+    }
+
     /// How many election timeouts to wait for the members that are silent now.
     fn max_wait(&self, answers: &[Result<Answer, Status>]) -> u32 {
         let silent = self.others.iter().zip(answers);
@@ -269,7 +338,7 @@ impl<'a> Survey<'a> {
             let base = self.bases.get(other).copied().flatten();
             if self.own.zip(base).is_some_and(|(own, base)| base > own) {
                 NEWER_DATA_ELECTION_TIMEOUTS
-            } else if is_refused(error) {
+            } else if is_refused(error) || is_from_empty_member(error) {
                 DOWN_ELECTION_TIMEOUTS
             } else {
                 HANGING_ELECTION_TIMEOUTS
@@ -285,11 +354,16 @@ impl<'a> Survey<'a> {
             answers,
             own: self.own,
             awaits_restore: self.own.is_none() && self.failed_restores.values().any(|it| *it),
-            has_other_data: !self.with_data.is_empty(),
+            has_other_data: self.own.is_none()
+                && !(self.with_data.is_empty() && self.callers_with_data.is_empty()),
+            has_conflict: self.conflict().is_some(),
+            is_chosen: self.own.is_some_and(|own| own.moment.is_some()),
+            other_cluster: self.other_cluster,
+            are_all_empty: self.are_all_empty,
             has_base,
             waits_for_silent,
             needs_majority,
-            ..Round::default()
+            needs_base: false,
         }
     }
 
@@ -316,9 +390,14 @@ struct Round<'a> {
     /// Whether to keep waiting for silent members.
     waits_for_silent: bool,
     needs_majority: bool,
-    /// As in [`InitialData`].
+    /// Whether this member's data is a chosen moment, so that members without data count towards the majority.
     is_chosen: bool,
+    /// Whether members have restored different moments.
+    has_conflict: bool,
+    /// As in [`InitialData`].
     needs_base: bool,
+    /// As in [`Survey`].
+    are_all_empty: bool,
     other_cluster: OtherCluster,
     /// Whether this member has no data, and a restore has failed on another one.
     awaits_restore: bool,
@@ -358,14 +437,11 @@ impl Round<'_> {
         if self.count(Standing::Unsure) > 0 {
             return Finding::Undecided;
         }
-        if self.other_cluster == OtherCluster::Serving {
-            return Finding::Undecided;
-        }
         // From here on, all members that have responded are blank.
         let new_if =
             |is_enough, base| if is_enough { Finding::New(base) } else { Finding::Undecided };
         let blank = self.count(Standing::Blank);
-        let is_complete = blank == self.answers.len();
+        let is_complete = blank == self.answers.len() && self.other_cluster == OtherCluster::Absent;
         let majority = if self.needs_majority { self.answers.len().div_ceil(2) + 1 } else { 1 };
         let suffices = |count| is_complete || (!self.waits_for_silent && count >= majority);
         let newest = self.bases().chain(self.own).max();
@@ -374,7 +450,7 @@ impl Round<'_> {
             return new_if(suffices(blank + 1), newest);
         }
         // This member may only follow such an owner.
-        if self.needs_base || self.awaits_restore || self.has_other_data {
+        if self.needs_base || self.awaits_restore || self.has_other_data || self.has_conflict {
             return Finding::Undecided;
         }
         // Another member has already decided to start without data.
@@ -419,7 +495,7 @@ impl Round<'_> {
             tracing::warn!(silent, seconds_left = left.as_secs() + 1, error, "{reason}");
         } else if self.other_cluster != OtherCluster::Absent {
             reason =
-                "this member waits with its imported data, because a listed member has other data";
+                "this member waits with its imported data, because another member has other data";
             tracing::warn!(error, "{reason}");
         } else if self.bases().any(is_newer) {
             reason =
@@ -435,7 +511,7 @@ impl Round<'_> {
             reason = "this member has no data, and waits because a restore has failed or is incomplete on another \
                       member; see the log of that member";
             tracing::warn!("{reason}");
-        } else if self.needs_base && unsure == 0 {
+        } else if self.needs_base && self.are_all_empty {
             reason = "this member has no data, and waits for a running cluster, a restore or `quoratectl member init`";
             tracing::warn!(silent, error, "{reason}");
         } else {
@@ -461,15 +537,9 @@ async fn log_of(peers: &Peers, member: u64, answer: &Result<Answer, Status>) -> 
     }
 }
 
-/// The URLs of the silent members, and why each could not be reached; `None` if no member is silent.
-fn failures(peers: &Peers, others: &[u64], answers: &[Result<Answer, Status>]) -> Option<String> {
-    let failures = others.iter().zip(answers).filter_map(|(other, answer)| {
-        let reason = failure_reason(answer.as_ref().err()?);
-        let urls = peers.urls(*other).unwrap_or_default().join(",");
-        Some(format!("{urls}: {reason}"))
-    });
-    let failures = failures.collect::<Vec<_>>().join("; ");
-    (!failures.is_empty()).then_some(failures)
+/// Whether a running cluster has confirmed that this member is new.
+fn is_confirmed(answers: &[Result<Answer, Status>]) -> bool {
+    answers.iter().flatten().any(|(standing, _)| *standing == Standing::New)
 }
 
 /// Whether the host is up, but no member is running there.
@@ -611,8 +681,9 @@ mod tests {
         );
     }
 
-    const OLD: BaseSnapshot = BaseSnapshot { term: 2, index: 10, id: 1, restore: None };
-    const NEWER: BaseSnapshot = BaseSnapshot { term: 2, index: 20, id: 2, restore: None };
+    const OLD: BaseSnapshot =
+        BaseSnapshot { term: 2, index: 10, id: 1, restore: None, moment: None };
+    const NEWER: BaseSnapshot = BaseSnapshot { index: 20, id: 2, ..OLD };
 
     /// Only members with data count towards the majority, because a member without data holds no acknowledged writes.
     #[test]
@@ -705,7 +776,7 @@ mod tests {
     /// Regression: empty members formed a cluster while the third was stopped to repeat its restore.
     #[test]
     fn failed_restore_counts_while_its_member_is_silent() {
-        let mut survey = Survey::new(None, &[2, 3]);
+        let mut survey = Survey::new(1, None, &[2, 3]);
         let reply =
             |awaits_restore| Ok((Blank, BootstrapPlan { awaits_restore, ..Default::default() }));
         for (answer, expected) in [
@@ -714,6 +785,26 @@ mod tests {
             (reply(false), Finding::New(None)),
         ] {
             let answers = [answer, reply(false)];
+            survey.record(&answers, &BTreeMap::new(), clock::now());
+            assert_eq!(survey.round(&answers.map(Result::ok), false).finding(), expected);
+        }
+    }
+
+    /// Regression: the newest of two chosen moments won.
+    #[test]
+    fn other_moment_counts_until_its_member_reports_that_it_is_gone() {
+        let chosen = |base: BaseSnapshot| {
+            let moment = crate::Moment { history: 1, index: base.index, last_write_ms: 0 };
+            Some(BaseSnapshot { moment: Some(moment), ..base })
+        };
+        let mut survey = Survey::new(1, chosen(NEWER), &[2, 3]);
+        let reply = |base| Ok((Blank, BootstrapPlan { base, ..Default::default() }));
+        for (answer, expected) in [
+            (reply(chosen(OLD)), Finding::Undecided),
+            (Err(Status::unavailable("")), Finding::Undecided),
+            (reply(None), Finding::New(chosen(NEWER))),
+        ] {
+            let answers = [answer, reply(None)];
             survey.record(&answers, &BTreeMap::new(), clock::now());
             assert_eq!(survey.round(&answers.map(Result::ok), false).finding(), expected);
         }
@@ -732,7 +823,7 @@ mod tests {
         let blank = || Ok(replies(Blank).unwrap());
         let max_wait =
             |own, callers: &[(u64, Option<BaseSnapshot>)], answers: [Result<Answer, Status>; 2]| {
-                let mut survey = Survey::new(own, &[5, 6]);
+                let mut survey = Survey::new(1, own, &[5, 6]);
                 survey.record(&answers, &callers.iter().copied().collect(), clock::now());
                 survey.max_wait(&answers)
             };

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,13 +18,13 @@ use quorate_base::limits;
 use quorate_proto::quorate::peer::MembersRequest;
 use quorate_proto::quorate::peer::peer_client::PeerClient;
 use quorate_tasks::clock;
-use tonic::Code;
+use tonic::{Code, Status};
 
-use super::listed::ListedUrls;
+use super::listed::{CurrentUrls, ListedUrls};
 use crate::codec;
 use crate::log::LogStore;
 use crate::options::StartError;
-use crate::peers::{Connector, Peers};
+use crate::peers::{Connector, Peers, failure_reason};
 use crate::types::{LogId, MemberNode, StoredMembership};
 
 /// The member that wants to join was not added.
@@ -107,7 +108,7 @@ pub async fn find_added(
     initial: Identity,
 ) -> Option<FoundCluster> {
     let urls = listed.current(name).await;
-    let (cluster_id, members) = request_newest(connector, &urls.others).await.ok()?;
+    let (cluster_id, members) = request_newest(connector, &urls).await.ok()?;
     let SearchResult::Found(member_id) = members.find_member(connector, &urls.own).await else {
         return None;
     };
@@ -128,7 +129,8 @@ pub async fn find_members(
 
 /// Returns the peer URLs in the newest membership that any of the `peers` knows; none if no member with a leader responds.
 pub async fn request_peer_urls(peers: &Peers) -> Vec<String> {
-    let newest = request_newest(peers.connector(), &peers.all_urls()).await.ok();
+    let urls = CurrentUrls { own: Vec::new(), others: peers.all_urls() };
+    let newest = request_newest(peers.connector(), &urls).await.ok();
     let own_cluster = newest.filter(|(cluster_id, _)| cluster_id.0 == peers.cluster_id());
     let nodes = own_cluster.into_iter().flat_map(|(_, members)| members.nodes().into_values());
     nodes.flat_map(|node| node.peer_urls).collect()
@@ -144,16 +146,15 @@ async fn newest_members(
 ) -> (ClusterId, Members) {
     let mut logged_at = clock::now();
     loop {
-        let urls = listed.current(name).await.others;
-        let problem = match request_newest(connector, &urls).await {
+        let failures = match request_newest(connector, &listed.current(name).await).await {
             Ok(newest) => return newest,
-            Err(problem) => problem,
+            Err(failures) => failures,
         };
         let now = clock::now();
         if now.saturating_duration_since(logged_at) >= limits::JOIN_LOG_INTERVAL {
             logged_at = now;
-            let urls = urls.join(",");
-            tracing::warn!(urls, "{problem}; retrying");
+            let problem = join_obstacle(&failures);
+            tracing::warn!("{problem}; retrying");
             if reports {
                 listed
                     .waiting
@@ -164,35 +165,77 @@ async fn newest_members(
     }
 }
 
-/// Why no member reports the current membership.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+/// Why a member cannot join after `failures`, and the remedy.
+fn join_obstacle(failures: &Failures) -> String {
+    if !failures.shows_data() {
+        return format!(
+            "no member with data responds at the listed peer URLs ({failures}). Start one, or see in its log why it \
+             does not start"
+        );
+    }
+    format!(
+        "the members at the listed peer URLs have no leader ({failures}). Start the members that are down; during a \
+         restore, start the restored one, and run `quoratectl member reset` on all others. Only if the cluster cannot \
+         regain a majority, run `quoratectl member continue-alone` on the member with the newest data, or start it \
+         once with --force-new-cluster, and add this member again"
+    )
+}
+
+/// Why a member does not report the current membership.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoMembership {
-    #[error(
-        "no member responds at the listed peer URLs. Start one that has data, or see in its log why it does not start"
-    )]
-    Unreachable,
-    #[error(
-        "the members at the listed peer URLs have no leader. Start the members that are down; during a restore, start \
-         the restored one, and run `quoratectl member reset` on all others. Only if the cluster cannot regain a \
-         majority, run `quoratectl member continue-alone` on the member with the newest data, or start it once with \
-         --force-new-cluster, and add this member again"
-    )]
+    /// The call has failed with this error, which says nothing about the member's data.
+    #[error("{0}")]
+    Silent(String),
+    #[error("it has no data")]
+    Empty,
+    #[error("it has data, but no leader")]
     NoLeader,
 }
 
-/// Returns the newest membership that the members at `urls` know. Asks all of them, because a lagging member may not
-/// know yet that a member was added.
+/// The URLs that were asked for the membership, and why none has reported it.
+#[derive(Debug)]
+pub(super) struct Failures(Vec<(String, NoMembership)>);
+
+impl Failures {
+    /// Whether a member has responded that it has data.
+    pub(super) fn shows_data(&self) -> bool {
+        self.0.iter().any(|(_, problem)| *problem == NoMembership::NoLeader)
+    }
+
+    /// Whether every member has responded that it has no data.
+    pub(super) fn are_all_empty(&self) -> bool {
+        self.0.iter().all(|(_, problem)| *problem == NoMembership::Empty)
+    }
+}
+
+impl fmt::Display for Failures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let results = self.0.iter().map(|(url, problem)| format!("{url}: {problem}"));
+        f.write_str(&Vec::from_iter(results).join("; "))
+    }
+}
+
+/// Returns the newest membership that the other members at `urls` know. Asks all of them, because a lagging member may
+/// not know yet that a member was added.
 pub(super) async fn request_newest(
     connector: &dyn Connector,
-    urls: &[String],
-) -> Result<(ClusterId, Members), NoMembership> {
-    let answers = join_all(urls.iter().map(|url| request_members(connector, url))).await;
-    let (known, problems): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    let known = known.into_iter().flatten();
-    let newest = known.max_by_key(|(_, members)| *members.membership.log_id());
-    // `NoLeader` sorts last, and says more than `Unreachable`.
-    let problem = problems.into_iter().filter_map(Result::err).max();
-    newest.ok_or(problem.unwrap_or(NoMembership::Unreachable))
+    CurrentUrls { own, others }: &CurrentUrls,
+) -> Result<(ClusterId, Members), Failures> {
+    let answers = join_all(others.iter().map(|url| request_members(connector, url))).await;
+    let mut known = Vec::new();
+    let mut failures = Vec::new();
+    for (url, answer) in others.iter().zip(answers) {
+        match answer {
+            Ok(answer) => known.push(answer),
+            Err(problem) => failures.push((url.clone(), problem)),
+        }
+    }
+    // A host of an outdated list may belong to another cluster by now, whose log ids mean nothing here.
+    let listing = known.iter().find(|(_, members)| members.has_urls(own)).map(|(id, _)| *id);
+    known.retain(|(cluster_id, _)| listing.is_none_or(|listing| listing == *cluster_id));
+    let newest = known.into_iter().max_by_key(|(_, members)| *members.membership.log_id());
+    newest.ok_or(Failures(failures))
 }
 
 /// Whether a member of the cluster `cluster_id` responds at `url` and has a leader.
@@ -200,27 +243,44 @@ pub(crate) async fn has_leader(connector: &dyn Connector, url: &str, cluster_id:
     request_members(connector, url).await.is_ok_and(|(found, _)| found.0 == cluster_id)
 }
 
+/// Asks the member at `url` for the membership, which it reports only if it has a leader.
 pub(super) async fn request_members(
     connector: &dyn Connector,
     url: &str,
 ) -> Result<(ClusterId, Members), NoMembership> {
-    let unreachable = NoMembership::Unreachable;
-    let mut client = PeerClient::new(connector.connect(0, url).map_err(|_| unreachable)?);
+    let silent = |reason: &dyn fmt::Display| NoMembership::Silent(reason.to_string());
+    let mut client = PeerClient::new(connector.connect(0, url).map_err(|error| silent(&error))?);
     let asked = client.members(MembersRequest {});
     let reply = match tokio::time::timeout(connector.timeouts().join(), asked).await {
         Ok(Ok(reply)) => reply.into_inner(),
+        Ok(Err(status)) if is_from_empty_member(&status) => return Err(NoMembership::Empty),
         // The member itself sent this error: for a network error, `source()` would return the cause.
         Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
-            // A member that only waits itself is no sign of a cluster.
-            let has_data = status.message() != STARTING_BLANK;
-            return Err(if has_data { NoMembership::NoLeader } else { unreachable });
+            return Err(NoMembership::NoLeader);
         }
-        _ => return Err(unreachable),
+        Ok(Err(status)) => return Err(NoMembership::Silent(failure_reason(&status))),
+        Err(_) => return Err(silent(&"it does not respond in time")),
     };
-    let membership = reply.membership.ok_or(unreachable)?;
-    let membership = codec::stored_membership_from_pb(membership).map_err(|_| unreachable)?;
+    let membership = reply.membership.ok_or_else(|| silent(&"it reports no members"))?;
+    let membership =
+        codec::stored_membership_from_pb(membership).map_err(|error| silent(&error))?;
     let started = reply.started.into_iter().collect();
     Ok((ClusterId(reply.cluster_id), Members { membership, started }))
+}
+
+/// Like [`request_members`], at the first of one member's `urls` that responds.
+pub(super) async fn request_members_at_any(
+    connector: &dyn Connector,
+    urls: &[String],
+) -> Result<(ClusterId, Members), NoMembership> {
+    let mut answer = Err(NoMembership::Silent("it has no peer URL".to_owned()));
+    for url in urls {
+        answer = request_members(connector, url).await;
+        if !matches!(answer, Err(NoMembership::Silent(_))) {
+            break;
+        }
+    }
+    answer
 }
 
 /// The members of the running cluster, as known to one of them.
@@ -273,36 +333,52 @@ impl Members {
             || self.membership.get_node(&id).is_some_and(|node| node.votes_when_ready)
     }
 
+    fn has_urls(&self, urls: &[String]) -> bool {
+        self.membership.nodes().any(|(_, node)| sorted(&node.peer_urls) == sorted(urls))
+    }
+
+    /// Whether the member `id` has run.
+    pub(super) fn has_started(&self, id: MemberId) -> bool {
+        self.started.contains(&id.0)
+    }
+
+    /// The member that was added to replace `id`.
+    pub(super) fn successor_of(&self, id: u64) -> Option<MemberId> {
+        self.membership.nodes().find(|(_, node)| node.replaces == id).map(|(id, _)| MemberId(*id))
+    }
+
     /// Searches for the new member with the peer URLs `own`. The other members listed in the flags are not checked.
     /// etcd, in contrast, refuses to start if the listed members do not match the current membership.
     async fn find_member(&self, connector: &dyn Connector, own: &[String]) -> SearchResult {
-        self.search(connector, own, &self.started).await
+        let is_new = |id| !self.started.contains(&id) && self.successor_of(id).is_none();
+        self.search(connector, own, is_new).await
     }
 
-    /// The member with the peer URLs `own`, whether or not it has run.
+    /// The member with the peer URLs `own`, whether or not it has run. One that is being replaced comes second, because
+    /// its successor may have the same URLs.
     pub(super) async fn member_at(
         &self,
         connector: &dyn Connector,
         own: &[String],
     ) -> Option<MemberId> {
-        match self.search(connector, own, &BTreeSet::new()).await {
-            SearchResult::Found(id) => Some(id),
-            SearchResult::NotFound | SearchResult::Unresolved => None,
+        for is_replaced in [false, true] {
+            let is_candidate = |id| self.successor_of(id).is_some() == is_replaced;
+            if let SearchResult::Found(id) = self.search(connector, own, is_candidate).await {
+                return Some(id);
+            }
         }
+        None
     }
 
-    /// Searches for the member with the peer URLs `own`, except among `ignored`. As in etcd, a host name and its
-    /// address are equivalent.
+    /// Searches the candidates for the member with the peer URLs `own`. As in etcd, a host name and its address are
+    /// equivalent.
     async fn search(
         &self,
         connector: &dyn Connector,
         own: &[String],
-        ignored: &BTreeSet<u64>,
+        is_candidate: impl Fn(u64) -> bool,
     ) -> SearchResult {
-        // Exclude members that are being replaced, because such a member may have the same URLs as its replacement.
-        let replaced: Vec<u64> = self.membership.nodes().map(|(_, node)| node.replaces).collect();
-        let is_candidate = |id: &u64| !ignored.contains(id) && !replaced.contains(id);
-        let nodes = self.membership.nodes().filter(|(id, _)| is_candidate(id));
+        let nodes = self.membership.nodes().filter(|(id, _)| is_candidate(**id));
         let candidates: Vec<_> = nodes.map(|(id, node)| (MemberId(*id), &node.peer_urls)).collect();
         // Compare the text first, which needs no DNS.
         if let Some((id, _)) = candidates.iter().find(|(_, urls)| sorted(urls) == sorted(own)) {
@@ -333,8 +409,13 @@ async fn addresses(connector: &dyn Connector, urls: &[String]) -> Vec<Vec<String
     join_all(urls.iter().map(|url| connector.resolve(url))).await
 }
 
-/// The refusal of a request for the members by a member that is starting, and has nothing in its log.
+/// The refusal by a member that is starting, and has nothing in its log.
 pub(crate) const STARTING_BLANK: &str = "the member is starting with an empty log";
+
+/// Whether `status` is that refusal.
+pub(super) fn is_from_empty_member(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message() == STARTING_BLANK
+}
 
 /// Whether another member is starting with an empty log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -348,22 +429,11 @@ pub(super) enum LogProbe {
 
 /// Asks the member at one of `urls` whether it is starting with an empty log.
 pub(super) async fn probe_log(connector: &dyn Connector, urls: &[String]) -> LogProbe {
-    for url in urls {
-        let Ok(connection) = connector.connect(0, url) else { continue };
-        let mut client = PeerClient::new(connection);
-        match tokio::time::timeout(connector.timeouts().join(), client.members(MembersRequest {}))
-            .await
-        {
-            Ok(Ok(_)) => return LogProbe::NotBlank,
-            Ok(Err(status)) if status.code() == Code::Unavailable && status.source().is_none() => {
-                let is_blank = status.message() == STARTING_BLANK;
-                return if is_blank { LogProbe::Blank } else { LogProbe::NotBlank };
-            }
-            // Try the next URL.
-            _ => {}
-        }
+    match request_members_at_any(connector, urls).await {
+        Ok(_) | Err(NoMembership::NoLeader) => LogProbe::NotBlank,
+        Err(NoMembership::Empty) => LogProbe::Blank,
+        Err(NoMembership::Silent(_)) => LogProbe::Silent,
     }
-    LogProbe::Silent
 }
 
 #[cfg(test)]
@@ -421,6 +491,17 @@ mod tests {
         }
         // A lagging member does not know the new member yet.
         assert_eq!(found(b, &members(&all[..2], 2)).await, None);
+    }
+
+    /// Regression: a voter did not find itself while a replacement at other URLs was pending.
+    #[tokio::test]
+    async fn replaced_member_is_found_unless_its_successor_has_its_urls() {
+        let own = ["http://10.0.0.1:1".to_owned()];
+        for (url, expected) in [("http://10.0.0.2:1", 1), (own[0].as_str(), 2)] {
+            let members = members(&[(1, &own[0], 0), (2, url, 1)], 1);
+            let found = members.member_at(&TcpConnector::default(), &own).await;
+            assert_eq!(found, Some(MemberId(expected)));
+        }
     }
 
     /// Regression: a member was refused if it was added by host name and started by address, or vice versa.

@@ -1,8 +1,8 @@
 //! The peer URLs at which a member without usable data looks for its cluster.
 //!
 //! They come from `--initial-cluster` or from discovery. DNS records change with the members, so they are looked up again
-//! for each attempt. `quoratectl member apply` can introduce further ones. The ids of a new cluster always follow
-//! from the first list.
+//! for each attempt. Voters that call this member introduce further ones, and so does `quoratectl member apply`. The ids
+//! of a new cluster always follow from the first list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -1,11 +1,11 @@
 //! Cluster membership: forming a cluster, joining one, and changing its members.
 //!
 //! - `empty_disk`: whether a member without data is new or has lost its data
-//! - `restore`: what a restore does about the remains of an earlier cluster or an earlier restore
+//! - `restore`: what a restore does about a running cluster, the remains of an earlier one, and other restores
 //! - `join`: finds the running cluster that a new member belongs to
 //! - `listed`: the peer URLs at which it looks for that cluster
 //! - `floor`: a member with data of an old feature level waits until a majority can raise it
-//! - `waiting`: why it waits meanwhile, and what its operator has told it
+//! - `waiting`: why it waits meanwhile, what its operator has told it, and who calls it
 //! - `self_repair`: a member that has lost its data replaces its old member id
 //! - `changes`: adds, promotes, replaces, updates and removes members
 //! - `plan`: whether such a change is safe, and its next step

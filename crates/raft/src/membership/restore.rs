@@ -1,24 +1,40 @@
-//! What the members of a restore do about the remains of an earlier cluster, or of an earlier restore.
+//! What the members of a restore do about a running cluster, the remains of an earlier one, and other restores.
 //!
 //! A restored cluster usually has the same member ids as its predecessor. So a machine that the operator has forgotten
 //! reports that the restored members have run before, or were removed. That is true only of its own incarnation.
 //!
-//! **Invariant:** such a member is ignored only by a majority with imported data, or by a member that a running cluster
-//! has confirmed as new. No cluster is formed from imported data while one of the listed members has a leader.
+//! The list of members may be outdated. So the voters that call this member count, too; see [`Waiting::record_call`].
+//!
+//! **Invariants:**
+//! - A member with the data of another cluster is ignored only by a majority with imported data, or by a member that a
+//!   running cluster has confirmed as new.
+//! - No cluster is formed from imported data once a listed or calling member has shown a leader. The restore is then
+//!   refused for good, so that it cannot win during a later outage.
+//! - No cluster is formed while its members have different data, if the operator has chosen the moment of any of them.
+
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_proto::quorate::peer::Standing;
 use tonic::{Code, Status};
 
-use super::join::request_members;
+use super::join::{NoMembership, request_members, request_members_at_any};
+use super::waiting::Waiting;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
-use crate::peers::{Peers, RemovedMembers, incarnation_in};
+use crate::peers::{BACKOFF_MAX, Peers, RemovedMembers, Timeouts, incarnation_in};
+
+/// The most time that [`call_wait`] allows for a connection, however long the election timeout is.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// What to do about a member with data.
+const OLD_DATA: &str = "it has data, but no leader. If it still has the data of another incarnation, from before the \
+    restore, stop it and move its data directory aside. Otherwise, start the other members";
 
 /// Another member's response: what it knows about this member, and how a new member should start.
 pub(super) type Answer = (Standing, BootstrapPlan);
 
-/// What [`ignore_other_clusters`] has found, from the least to the most restrictive.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// What [`ignore_other_clusters`] has found.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum OtherCluster {
     #[default]
     Absent,
@@ -26,6 +42,11 @@ pub(super) enum OtherCluster {
     Ignored,
     /// A member serves another cluster, so forming this one would make two.
     Serving,
+}
+
+/// The time within which a cluster that lists this member calls it.
+pub(super) fn call_wait(timeouts: Timeouts) -> Duration {
+    BACKOFF_MAX + timeouts.call().min(CONNECT_WAIT_MAX)
 }
 
 /// Replaces those `answers` of `others` that come from another cluster by errors, which tell the operator what to do.
@@ -59,56 +80,107 @@ pub(super) async fn ignore_other_clusters(
         if own_ids.contains(&incarnation) {
             continue;
         }
-        let is_serving = !is_confirmed && has_any_leader(peers, *other).await;
-        let text = match &*answer {
-            // The member has other ids, so it makes no claim about this one.
-            Err(status) if !RemovedMembers::is_refusal(status) => {
-                if !is_serving {
-                    continue;
-                }
-                found = OtherCluster::Serving;
-                format!("it serves another cluster: stop it and move its data directory aside ({})", status.message())
+        let urls = peers.urls(*other).unwrap_or_default();
+        let problem = match is_confirmed {
+            true => Some(NoMembership::NoLeader),
+            false => request_members_at_any(peers.connector(), &urls).await.err(),
+        };
+        // A member with other ids makes no claim about this one, so its refusal stays as it is.
+        let has_other_ids =
+            answer.as_ref().is_err_and(|status| !RemovedMembers::is_refusal(status));
+        let text = match problem {
+            None if has_other_ids => {
+                tracing::warn!(urls = urls.join(","), "a listed member serves another cluster");
+                return OtherCluster::Serving;
             }
             // The cluster of this member's id is still running.
-            _ if is_serving => continue,
-            _ => "it has data, but no leader. If it still has the data of another incarnation, from before the \
-                  restore, stop it and move its data directory aside. Otherwise, start the other members"
-                .to_owned(),
+            None => continue,
+            Some(NoMembership::NoLeader) if has_other_ids => {
+                found = OtherCluster::Ignored;
+                continue;
+            }
+            Some(_) if has_other_ids => continue,
+            Some(NoMembership::NoLeader) => OLD_DATA.to_owned(),
+            Some(problem) => {
+                format!("it has data, but has not reported whether it has a leader: {problem}")
+            }
         };
         peers.version().forget(*other);
-        found = found.max(OtherCluster::Ignored);
+        found = OtherCluster::Ignored;
         *answer = Err(Status::failed_precondition(text));
     }
     found
 }
 
-/// Whether the process at the URLs of `member` has a leader, in whichever cluster.
-async fn has_any_leader(peers: &Peers, member: u64) -> bool {
-    for url in peers.urls(member).unwrap_or_default() {
-        if request_members(peers.connector(), &url).await.is_ok() {
-            return true;
+/// Asks the callers that the list lacks, and returns the URLs of those with data. Returns `None` if their cluster has a
+/// leader, and this member `has_base` or has run in that cluster.
+pub(super) async fn callers_with_data(
+    peers: &Peers,
+    waiting: &Waiting,
+    has_base: bool,
+) -> Option<Vec<String>> {
+    let connector = peers.connector();
+    let listed = peers.all_urls();
+    let own = peers.urls(peers.member_id()).unwrap_or_default();
+    let mut urls = waiting.introduced_urls();
+    urls.retain(|url| !listed.contains(url));
+    let answers = join_all(urls.iter().map(|url| request_members(connector, url))).await;
+    let mut with_data = Vec::new();
+    for (url, answer) in urls.into_iter().zip(answers) {
+        match answer {
+            Ok((_, members)) => {
+                let former = members.member_at(connector, &own).await;
+                if has_base || former.is_some_and(|id| members.has_started(id)) {
+                    tracing::warn!(
+                        url,
+                        "a running cluster that the settings do not list calls this member"
+                    );
+                    return None;
+                }
+            }
+            Err(NoMembership::NoLeader) => {}
+            Err(NoMembership::Empty | NoMembership::Silent(_)) => continue,
         }
+        with_data.push(url);
     }
-    false
+    Some(with_data)
 }
 
-/// Whether `own` would become the state of the cluster, although the `answers` show that it is left over from an
-/// earlier restore. `is_chosen` is whether it is a moment that `quoratectl backup restore` has chosen.
-pub(super) fn is_left_over(own: BaseSnapshot, is_chosen: bool, answers: &[Option<Answer>]) -> bool {
+/// Tells the operator what to do about the caller at `url`, which has data.
+pub(super) fn describe_caller(url: &str) -> String {
+    format!("{url}, which calls this member: {OLD_DATA}")
+}
+
+/// Two of the members' `bases` of which only the operator can tell the right one.
+pub(super) fn find_conflict(bases: &[(u64, BaseSnapshot)]) -> Option<[(u64, BaseSnapshot); 2]> {
+    bases.iter().find_map(|one| {
+        let other = bases.iter().find(|(_, other)| one.1.conflicts_with(other))?;
+        Some([*one, *other])
+    })
+}
+
+/// Names both sides of a `conflict`, and the way out.
+pub(super) fn describe_conflict(peers: &Peers, conflict: [(u64, BaseSnapshot); 2]) -> String {
+    let [one, other] = conflict.map(|(member, base)| {
+        format!("{} has {base}", peers.urls(member).unwrap_or_default().join(","))
+    });
+    format!(
+        "the members wait, because they have restored different moments: {one}, and {other}. Stop the member with the \
+         wrong one, run `quoratectl member reset --discard-restore` there, and start it. If it stays down, restart the \
+         others"
+    )
+}
+
+/// Whether `own` would become the state of the cluster, although the `answers` show a later restore of the same data,
+/// which skips more revisions.
+pub(super) fn is_left_over(own: BaseSnapshot, answers: &[Option<Answer>]) -> bool {
     let Some(restore) = own.restore else { return false };
     let bases = || answers.iter().flatten().filter_map(|(_, plan)| plan.base);
     if own == own.withdrawn() || bases().any(|base| base > own) {
         return false;
     }
-    bases().filter(|base| *base != base.withdrawn()).any(|base| {
-        // Of two restores of one moment, the later one skips more revisions.
-        if base.position() == own.position() {
-            return base.restore.is_some_and(|it| it.bump_revision > restore.bump_revision);
-        }
-        // A majority has chosen an earlier moment.
-        let holders = bases().filter(|it| it.position() == base.position()).count();
-        is_chosen && holders > answers.len().div_ceil(2)
-    })
+    let copies = bases().filter(|base| base.position() == own.position());
+    copies.filter_map(|base| base.restore).any(|it| it.bump_revision > restore.bump_revision)
 }
 
 /// Whether the other members have started with imported data under another id than `incarnation`, and expect this member
@@ -127,11 +199,11 @@ pub async fn is_superseded(peers: &Peers, incarnation: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::bootstrap_plan::Restore;
+    use crate::peers::bootstrap_plan::{Moment, Restore};
 
     fn base(index: u64, id: u64, bump_revision: u64) -> BaseSnapshot {
         let restore = Some(Restore { digest: index + bump_revision, bump_revision });
-        BaseSnapshot { term: 2, index, id, restore }
+        BaseSnapshot { term: 2, index, id, restore, moment: None }
     }
 
     fn answers(bases: [BaseSnapshot; 2]) -> [Option<Answer>; 2] {
@@ -143,17 +215,31 @@ mod tests {
     #[test]
     fn restore_that_skips_the_most_revisions_wins() {
         let others = answers([base(10, 1, 500), base(10, 2, 100)]);
-        assert!(is_left_over(base(10, 9, 100), false, &others));
-        assert!(!is_left_over(base(10, 9, 500), false, &others));
+        assert!(is_left_over(base(10, 9, 100), &others));
+        assert!(!is_left_over(base(10, 9, 500), &others));
+    }
+
+    fn chosen(history: u32, index: u64) -> BaseSnapshot {
+        let moment = Some(Moment { history, index, last_write_ms: 0 });
+        BaseSnapshot { moment, ..base(index, 1, 0) }
     }
 
     #[test]
-    fn moment_of_a_majority_wins_but_not_its_older_file() {
-        let own = base(20, 9, 0);
-        let majority = [base(10, 1, 500), base(10, 2, 600)];
-        assert!(is_left_over(own, true, &answers(majority)));
-        assert!(!is_left_over(own, false, &answers(majority)));
-        assert!(!is_left_over(own, true, &answers([majority[0], base(11, 2, 0)])));
-        assert!(!is_left_over(own, true, &answers(majority.map(BaseSnapshot::withdrawn))));
+    fn chosen_moment_conflicts_with_any_other_data() {
+        let own = chosen(1, 10);
+        for (other, expected) in [
+            (chosen(1, 10), false),
+            (chosen(1, 10).withdrawn(), false),
+            (chosen(1, 20), true),
+            (chosen(1, 20).selected(), true),
+            (chosen(2, 10), true),
+            (base(10, 2, 0), false),
+            (base(20, 2, 0), true),
+            (BaseSnapshot::adopted(2), false),
+        ] {
+            assert_eq!(find_conflict(&[(1, own), (2, other)]).is_some(), expected, "{other:?}");
+            assert_eq!(other.conflicts_with(&own), expected, "{other:?}");
+        }
+        assert_eq!(find_conflict(&[(1, base(10, 1, 0)), (2, base(20, 2, 0))]), None);
     }
 }

@@ -4,12 +4,16 @@
 //! then joins under a new id, as any added member does. It keeps no record of this on its disk: after a crash it finds
 //! the member that it has added, and joins as that one.
 //!
+//! A replacement of the old id may be pending at other URLs, as after an interrupted `member apply`. If nothing responds
+//! there, the member takes that replacement's place.
+//!
 //! **Invariants:**
 //! - The member takes an id only if an up-to-date member confirms that this id has never run; see `empty_disk`.
 //! - A member that responds to the leader is not replaced; see `changes`.
 //! - The member forms a cluster only if the operator has allowed it on this disk. The permission is lost with the disk,
 //!   so members that were wiped together wait. Joining a member with a restored backup needs no permission.
 
+use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,8 +25,8 @@ use quorate_proto::quorate::peer::{AddMember, ChangeRefusal, ChangeRequest, Stan
 use quorate_state::level::Level;
 use quorate_tasks::clock;
 
-use super::join::{FoundCluster, LogProbe, NoMembership, has_leader, probe_log, request_newest};
-use super::listed::{CurrentUrls, ListedUrls};
+use super::join::{Failures, FoundCluster, LogProbe, has_leader, probe_log, request_newest};
+use super::listed::ListedUrls;
 use super::waiting::Waiting;
 use crate::peers::{Connector, Peers};
 
@@ -50,21 +54,33 @@ pub struct SelfRepair {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "no other listed member is running with data. If the cluster is new, run `quoratectl member init`. If all members \
-         have lost their data, restore a backup on one of them; this member then joins without `member init`"
+        "no other listed member has data either ({0}). If the cluster is new, run `quoratectl member init`. If all \
+         members have lost their data, restore a backup on one of them; this member then joins without `member init`"
     )]
-    NoCluster,
+    AllEmpty(Failures),
+    #[error(
+        "it cannot tell whether its cluster runs ({0}). Start the members that are down, or correct the names, routes \
+         or certificates that these errors point to"
+    )]
+    Unreachable(Failures),
     #[error(
         "its settings list no other member. If the cluster has others, add them to the list and restart this member. \
          Only if the cluster is new, run `quoratectl member init`. If its only member has lost its data, restore a backup"
     )]
     NoOthers,
     #[error(
-        "the other members have no majority. Start those that are down. During a restore, give the restored member the \
-         same list and token as this one, and run `quoratectl member reset` on all others. Only if they cannot regain a \
-         majority, run `quoratectl member continue-alone` on the one with the newest data, and add this member again"
+        "the other members have no majority ({0}). Start those that are down. During a restore, give the restored member \
+         the same list and token as this one, and run `quoratectl member reset` on all others. Only if they cannot regain \
+         a majority, run `quoratectl member continue-alone` on the one with the newest data, and add this member again"
     )]
-    NoMajority,
+    NoMajority(Failures),
+    #[error("no member with a leader has reported whether the member {0} has run before")]
+    Unconfirmed(MemberId),
+    #[error(
+        "the member {successor} at {urls} is about to replace this one. To keep this machine instead, run: quoratectl \
+         member remove {successor}"
+    )]
+    BeingReplaced { successor: MemberId, urls: String },
     #[error(
         "the cluster has no member with the peer URLs {0}; add it with `quoratectl member apply`, or: quoratectl member \
          add NAME --peer-urls={0}"
@@ -90,6 +106,8 @@ struct Listing {
     cluster: FoundCluster,
     /// The change that replaces that member with one in the same role.
     replacement: AddMember,
+    /// The member at other URLs that was already added to replace it.
+    successor: Option<MemberId>,
 }
 
 impl SelfRepair {
@@ -99,12 +117,15 @@ impl SelfRepair {
         let mut log =
             WaitLog::new("this member has no data, and waits", Some(&self.listed.waiting));
         loop {
-            let joined = match self.listing().await {
-                Ok(listing) => self.take_place(listing).await,
-                Err(Obstacle::NoOthers) if may_form() => return None,
-                Err(Obstacle::NoCluster | Obstacle::NoMajority) if may_form() => return None,
-                Err(obstacle) => Err(obstacle),
-            };
+            let joined =
+                match self.listing().await {
+                    Ok(listing) => self.take_place(listing).await,
+                    Err(Obstacle::NoOthers) if may_form() => return None,
+                    Err(
+                        Obstacle::AllEmpty(_) | Obstacle::Unreachable(_) | Obstacle::NoMajority(_),
+                    ) if may_form() => return None,
+                    Err(obstacle) => Err(obstacle),
+                };
             let is_spare = matches!(
                 joined,
                 Err(Obstacle::NotListed(_) | Obstacle::NotListedBesideSilent { .. })
@@ -131,7 +152,7 @@ impl SelfRepair {
                 listed.iter().map(|(_, node)| probe_log(&*self.connector, &node.peer_urls)),
             );
             let logs = join_all(probes).await;
-            if logs.contains(&LogProbe::NotBlank) {
+            if logs.contains(&LogProbe::NotBlank) || self.has_caller_with_data().await {
                 continue;
             }
             let blank: Vec<u64> = listed
@@ -151,6 +172,12 @@ impl SelfRepair {
                 return;
             }
         }
+    }
+
+    async fn has_caller_with_data(&self) -> bool {
+        let urls = self.listed.waiting.introduced_urls();
+        let probes = Vec::from_iter(urls.chunks(1).map(|url| probe_log(&*self.connector, url)));
+        join_all(probes).await.contains(&LogProbe::NotBlank)
     }
 
     /// Sends requests under the id that `cluster` lists, because members accept calls only from ids of their cluster.
@@ -184,7 +211,7 @@ impl SelfRepair {
     /// Whether the cluster expects a member at this member's URLs, and has no other use for the files of `owners`.
     /// False for a member that was removed for good, and for the files of another cluster or another current member.
     pub async fn is_expected_without(&self, owners: &[Identity]) -> bool {
-        let Ok(Listing { cluster, replacement }) = self.settled_listing().await else {
+        let Ok(Listing { cluster, replacement, .. }) = self.settled_listing().await else {
             return false;
         };
         let Identity { cluster_id, member_id } = cluster.identity;
@@ -223,8 +250,12 @@ impl SelfRepair {
         let mut unanswered = 0;
         loop {
             match self.listing().await {
-                Err(Obstacle::NoMajority) => log.report(&Obstacle::NoMajority),
-                Err(Obstacle::NoCluster) if unanswered < UNANSWERED_MAX => unanswered += 1,
+                Err(obstacle @ Obstacle::NoMajority(_)) => log.report(&obstacle),
+                Err(Obstacle::AllEmpty(_) | Obstacle::Unreachable(_))
+                    if unanswered < UNANSWERED_MAX =>
+                {
+                    unanswered += 1
+                }
                 settled => return settled,
             }
             tokio::time::sleep(limits::JOIN_RETRY).await;
@@ -233,15 +264,16 @@ impl SelfRepair {
 
     /// Reads the membership. A member reports it only after a majority has confirmed that it is current.
     async fn listing(&self) -> Result<Listing, Obstacle> {
-        let CurrentUrls { own, others } = self.listed.current(&self.name).await;
-        let newest = request_newest(&*self.connector, &others).await;
-        let (cluster_id, members) = newest.map_err(|problem| match problem {
-            NoMembership::Unreachable if others.is_empty() => Obstacle::NoOthers,
-            NoMembership::Unreachable => Obstacle::NoCluster,
-            NoMembership::NoLeader => Obstacle::NoMajority,
-        })?;
-        let Some(member_id) = members.member_at(&*self.connector, &own).await else {
-            let own = own.join(",");
+        let urls = self.listed.current(&self.name).await;
+        let (cluster_id, members) = match request_newest(&*self.connector, &urls).await {
+            Ok(newest) => newest,
+            Err(_) if urls.others.is_empty() => return Err(Obstacle::NoOthers),
+            Err(failures) if failures.shows_data() => return Err(Obstacle::NoMajority(failures)),
+            Err(failures) if failures.are_all_empty() => return Err(Obstacle::AllEmpty(failures)),
+            Err(failures) => return Err(Obstacle::Unreachable(failures)),
+        };
+        let Some(member_id) = members.member_at(&*self.connector, &urls.own).await else {
+            let own = urls.own.join(",");
             return Err(match members.silent_voter(&*self.connector).await {
                 Some((silent, silent_urls)) => {
                     Obstacle::NotListedBesideSilent { own, silent, silent_urls }
@@ -257,14 +289,22 @@ impl SelfRepair {
             replaces: member_id.0,
             is_replica: node.is_replica,
         };
-        Ok(Listing { cluster, replacement })
+        Ok(Listing { cluster, replacement, successor: members.successor_of(member_id.0) })
     }
 
     /// Returns the cluster if the listed member is new, and replaces that member if it has run. `None` means that the
     /// membership must be read again.
     async fn take_place(&self, listing: Listing) -> Result<Option<FoundCluster>, Obstacle> {
-        let Listing { cluster, replacement } = listing;
+        let Listing { cluster, mut replacement, successor } = listing;
         let identity = cluster.identity;
+        if let Some(successor) = successor {
+            let urls = &cluster.members[&successor.0].peer_urls;
+            if probe_log(&*self.connector, urls).await != LogProbe::Silent {
+                return Err(Obstacle::BeingReplaced { successor, urls: urls.join(",") });
+            }
+            // The leader removes a pending voter at once, and the new member inherits whom that was to replace.
+            replacement.replaces = successor.0;
+        }
         let peers = self.peers_in(&cluster);
         let ask = |other| peers.standing(other, None, peers.timeouts().join());
         let answers = join_all(peers.others().into_iter().map(ask)).await;
@@ -274,7 +314,7 @@ impl SelfRepair {
             return if is_reported(Standing::New) {
                 Ok(Some(cluster))
             } else {
-                Err(Obstacle::NoMajority)
+                Err(Obstacle::Unconfirmed(identity.member_id))
             };
         }
         // The leader refuses if the listed member responds, so a machine with a copy of its settings cannot evict it.
@@ -286,6 +326,9 @@ impl SelfRepair {
                 refusal => Obstacle::NotReplaced(former, refusal),
             })?;
         tracing::warn!(%former, new = %MemberId(added), "this member has lost its data, and replaces its former self");
+        if let Some(successor) = successor {
+            tracing::warn!(%successor, "the pending replacement of this member did not respond, and is canceled");
+        }
         Ok(None)
     }
 }
@@ -309,17 +352,18 @@ async fn request_replacement(peers: &Peers, replacement: AddMember) -> Result<u6
     Err(refusal)
 }
 
-/// Logs why the member waits: at once, and then at intervals.
+/// Logs why the member waits: at once, when the kind of obstacle changes, and at intervals.
 struct WaitLog<'w> {
     message: &'static str,
     /// Learns each reason, if the member's start depends on this wait.
     waiting: Option<&'w Waiting>,
     due_at: Instant,
+    logged: Option<Discriminant<Obstacle>>,
 }
 
 impl<'w> WaitLog<'w> {
     fn new(message: &'static str, waiting: Option<&'w Waiting>) -> WaitLog<'w> {
-        WaitLog { message, waiting, due_at: clock::now() }
+        WaitLog { message, waiting, due_at: clock::now(), logged: None }
     }
 
     fn report(&mut self, obstacle: &Obstacle) {
@@ -328,7 +372,9 @@ impl<'w> WaitLog<'w> {
             waiting.set_reason(&reason);
         }
         let now = clock::now();
-        if now >= self.due_at {
+        let kind = discriminant(obstacle);
+        if now >= self.due_at || self.logged.is_some_and(|logged| logged != kind) {
+            self.logged = Some(kind);
             self.due_at = now + limits::JOIN_LOG_INTERVAL;
             tracing::warn!("{reason}");
         }

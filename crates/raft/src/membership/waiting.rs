@@ -1,12 +1,23 @@
-//! What a member that belongs to no cluster yet shares with its operator: why it waits, and what it has been told.
+//! The wait of a member that belongs to no cluster yet: its reason, what the operator has told the member, and who
+//! calls it.
 //!
 //! Nothing of this is stored. So a permission cannot outlive the request that gave it, or be copied with a disk.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_base::config::Url;
+use quorate_tasks::clock;
 use tokio::sync::watch;
+
+/// How long a call counts as an introduction. A cluster calls every second for as long as it lists this member.
+const CALL_LIFETIME: Duration = Duration::from_secs(30);
+
+/// The URLs of further callers are ignored, because the member asks all of them several times a second.
+const CALLER_URLS_MAX: usize = 64;
 
 /// The wait of a starting member.
 #[derive(Debug, Default)]
@@ -15,6 +26,8 @@ pub struct Waiting {
     /// The number of [`FormingPermit`]s.
     permits: AtomicUsize,
     introduced_urls: Mutex<Vec<String>>,
+    /// The peer URLs of the members that have called, and when each has last done so.
+    callers: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// Lets the member form an empty cluster until this value is dropped.
@@ -74,7 +87,42 @@ impl Waiting {
         *self.introduced_urls.lock() = peer_urls;
     }
 
+    /// Takes the call of a member with `peer_urls` as an introduction to its cluster.
+    pub(crate) fn record_call(&self, peer_urls: &[String]) {
+        let now = clock::now();
+        let mut callers = self.callers.lock();
+        for url in peer_urls.iter().filter(|url| Url::parse(url).is_ok()) {
+            if callers.len() < CALLER_URLS_MAX || callers.contains_key(url) {
+                callers.insert(url.clone(), now);
+            }
+        }
+    }
+
+    /// The URLs of [`Waiting::introduce`], and those of recent callers.
     pub(super) fn introduced_urls(&self) -> Vec<String> {
-        self.introduced_urls.lock().clone()
+        let mut callers = self.callers.lock();
+        callers.retain(|_, called_at| clock::now() < *called_at + CALL_LIFETIME);
+        let mut urls = self.introduced_urls.lock().clone();
+        urls.retain(|url| !callers.contains_key(url));
+        urls.extend(callers.keys().cloned());
+        urls
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_valid_and_recent_callers_are_introduced() {
+        let waiting = Waiting::default();
+        waiting.record_call(&["http://a:1", "http://b:1", "no URL"].map(str::to_owned));
+        assert_eq!(waiting.introduced_urls(), ["http://a:1", "http://b:1"]);
+        let expired = clock::now().checked_sub(CALL_LIFETIME).unwrap();
+        waiting.callers.lock().insert("http://a:1".to_owned(), expired);
+        assert_eq!(waiting.introduced_urls(), ["http://b:1"]);
+
+        waiting.record_call(&Vec::from_iter((1..100).map(|port| format!("http://c:{port}"))));
+        assert_eq!(waiting.introduced_urls().len(), CALLER_URLS_MAX);
     }
 }

@@ -5,8 +5,11 @@
 //! use; it sets its files aside and joins them.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::logging;
 use quorate_proto::quorate::peer as pb;
 use quorate_state::level::Level;
 use tonic::Response;
@@ -30,6 +33,19 @@ pub struct BaseSnapshot {
     pub id: u64,
     /// Set if the data is known to be a restored backup.
     pub restore: Option<Restore>,
+    /// Set if `quoratectl backup restore` has chosen the data, so that no other member is expected to have newer data.
+    pub moment: Option<Moment>,
+}
+
+/// A moment in a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// The id of the backup history.
+    pub history: u32,
+    /// The index of the last log entry that the moment includes.
+    pub index: u64,
+    /// The time of its last write, in milliseconds of Unix time; 0 if it is unknown.
+    pub last_write_ms: u64,
 }
 
 /// Describes a restored backup, of which several members may have a copy.
@@ -56,7 +72,7 @@ impl BaseSnapshot {
     /// The base snapshot `id`, once a cluster has started with it. It compares as greater than all other base
     /// snapshots.
     pub(crate) fn adopted(id: u64) -> BaseSnapshot {
-        BaseSnapshot { term: u64::MAX, index: u64::MAX, id, restore: None }
+        BaseSnapshot { term: u64::MAX, index: u64::MAX, id, restore: None, moment: None }
     }
 
     /// Whether a cluster has started with it.
@@ -74,17 +90,52 @@ impl BaseSnapshot {
         let digest = |base: &BaseSnapshot| base.restore.map_or(base.id, |restore| restore.digest);
         digest(self) == digest(other)
     }
+
+    /// Whether one of the two is a chosen moment, and the other is known to be different data.
+    pub(crate) fn conflicts_with(&self, other: &BaseSnapshot) -> bool {
+        let has_position = other.term != u64::MAX && *other != other.withdrawn();
+        match (self.moment, other.moment) {
+            (Some(one), Some(two)) => (one.history, one.index) != (two.history, two.index),
+            (Some(moment), None) => has_position && other.index != moment.index,
+            (None, Some(_)) => other.conflicts_with(self),
+            (None, None) => false,
+        }
+    }
+}
+
+impl fmt::Display for BaseSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Moment { history, index, last_write_ms }) = self.moment else {
+            return write!(f, "a snapshot or etcd's data up to entry {}", self.index);
+        };
+        write!(f, "entry {index} of the backup history {history:08x}")?;
+        if last_write_ms != 0 {
+            let time = logging::timestamp_at(Duration::from_millis(last_write_ms));
+            write!(f, " (last write at {time})")?;
+        }
+        Ok(())
+    }
 }
 
 impl From<BaseSnapshot> for pb::Base {
-    fn from(BaseSnapshot { term, index, id, .. }: BaseSnapshot) -> pb::Base {
-        pb::Base { id, term, index }
+    fn from(BaseSnapshot { term, index, id, moment, .. }: BaseSnapshot) -> pb::Base {
+        let moment = moment.map(|Moment { history, index, last_write_ms }| pb::Moment {
+            history,
+            index,
+            last_write_ms,
+        });
+        pb::Base { id, term, index, moment }
     }
 }
 
 impl From<pb::Base> for BaseSnapshot {
-    fn from(pb::Base { id, term, index }: pb::Base) -> BaseSnapshot {
-        BaseSnapshot { term, index, id, restore: None }
+    fn from(pb::Base { id, term, index, moment }: pb::Base) -> BaseSnapshot {
+        let moment = moment.map(|pb::Moment { history, index, last_write_ms }| Moment {
+            history,
+            index,
+            last_write_ms,
+        });
+        BaseSnapshot { term, index, id, restore: None, moment }
     }
 }
 
@@ -163,7 +214,8 @@ impl BootstrapStatus {
     pub(crate) fn adopted(&self, incarnation: u64) -> BaseSnapshot {
         let known = self.0.lock().plan.base.filter(|base| base.id == incarnation);
         let restore = known.and_then(|base| base.restore);
-        BaseSnapshot { restore, ..BaseSnapshot::adopted(incarnation) }
+        let moment = known.and_then(|base| base.moment);
+        BaseSnapshot { restore, moment, ..BaseSnapshot::adopted(incarnation) }
     }
 
     /// Records whether this member waits because a restore has failed.

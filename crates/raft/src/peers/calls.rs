@@ -108,7 +108,7 @@ impl Peers {
         PeerClient::new(channel).fate_of_entry(request).await.is_ok()
     }
 
-    /// Makes a call that a running member answers at once.
+    /// Makes a call that a running member answers at once. One that has lost its data learns from it where its cluster is.
     async fn ping(
         &self,
         link: &Arc<Link>,
@@ -116,7 +116,11 @@ impl Peers {
         timeout: Duration,
     ) -> Result<(), tonic::Status> {
         let mut client = PeerClient::new(self.channel_on(link, url).map_err(unavailable)?);
-        let request = self.request_within(timeout, link.member, AwaitAppliedRequest { index: 0 });
+        // A learner that is left over from a lost cluster must not hold up a restore.
+        let introduces = !link.is_up() && self.foreign_voters.has(self.member_id);
+        let peer_urls = introduces.then(|| self.urls(self.member_id)).flatten().unwrap_or_default();
+        let message = AwaitAppliedRequest { index: 0, peer_urls };
+        let request = self.request_within(timeout, link.member, message);
         client.await_applied(request).await.map(drop)
     }
 
@@ -232,7 +236,8 @@ impl Peers {
     /// Waits until `target` has applied the entry at `index`, or until the call fails.
     pub(crate) async fn await_applied(&self, target: u64, index: u64, timeout: Duration) {
         let Ok(channel) = self.channel(target, Traffic::Requests) else { return };
-        let request = self.request_within(timeout, target, AwaitAppliedRequest { index });
+        let message = AwaitAppliedRequest { index, peer_urls: Vec::new() };
+        let request = self.request_within(timeout, target, message);
         // A failure does not mark the member as unreachable: it may only be slow.
         drop(PeerClient::new(channel).await_applied(request).await);
     }

@@ -17,6 +17,9 @@ use super::connection::{Connector, PeerConnection, PeerError};
 /// Each failed probe delays the next by this much more, which spares the name server while a member is down.
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
+/// The longest pause between two probes of a link that is down.
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
 /// The pause before a search that has failed is repeated at the same return address.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
@@ -188,7 +191,7 @@ impl Link {
         let now = clock::now();
         let mut state = self.state.lock();
         let is_proven = state.is_up && state.answered_at.is_some_and(|at| now < at + idle_max);
-        let backoff = BACKOFF_STEP.saturating_mul(state.probes).min(idle_max);
+        let backoff = BACKOFF_STEP.saturating_mul(state.probes).min(idle_max).min(BACKOFF_MAX);
         if is_proven || state.is_probing || state.probed_at.is_some_and(|at| now < at + backoff) {
             return false;
         }

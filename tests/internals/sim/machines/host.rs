@@ -1,6 +1,7 @@
 //! One simulated machine: its disk, its clocks, and its member process, if that is running.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
@@ -751,6 +752,12 @@ impl bootstrap::MemberFiles for MemberFiles {
 
     fn initial_data(&self) -> Option<BaseSnapshot> {
         self.etcd_data.map(|etcd_data| etcd_data.initial_data)
+    }
+
+    /// The refusal marks the machine as lost, so it does not start again with this disk.
+    fn set_restore_aside(&mut self) -> Result<PathBuf, Refusal> {
+        self.etcd_data = None;
+        Ok(PathBuf::from("old-restore"))
     }
 
     async fn import_data(

@@ -18,7 +18,10 @@ const RULE: &str =
 /// A backup of `keys` keys, whose names begin at `k2`.
 fn backup(keys: i64, bump_revision: u64) -> EtcdData {
     let restore = Some(Restore { digest: 1 + bump_revision, bump_revision });
-    EtcdData { initial_data: BaseSnapshot { term: 2, index: 10, id: 0, restore }, keys }
+    EtcdData {
+        initial_data: BaseSnapshot { term: 2, index: 10, id: 0, restore, moment: None },
+        keys,
+    }
 }
 
 /// Three or five members.
@@ -128,8 +131,8 @@ pub(super) fn restore_survives_crashes(seed: u64) -> Vec<String> {
         cluster.restore_on(all.clone(), backup(10, 0)).await;
         let mut rng = Rng::with_seed(seed);
         let starts = cluster.hosts.iter().map(|host| {
-            // An import takes three seconds.
-            let uptime = (rng.choice([0, 1500, 3000, 3000]).unwrap() + rng.u32(1..400)) * MS;
+            // A member listens for two seconds, and an import takes three.
+            let uptime = (rng.choice([0, 2000, 3500, 5000, 5000]).unwrap() + rng.u32(1..400)) * MS;
             let downtime = rng.choice([0, 100, 2000, 15_000]).unwrap() * MS;
             async move {
                 host.allow_error(SUPERSEDED);

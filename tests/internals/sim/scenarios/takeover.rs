@@ -61,7 +61,7 @@ pub(crate) fn the_newest_data_arrive_last(seed: u64) -> Vec<String> {
         }
         cluster.world.checks.start_new_incarnation();
         let etcd_data = |index, keys| EtcdData {
-            initial_data: BaseSnapshot { term: 2, index, id: 0, restore: None },
+            initial_data: BaseSnapshot { term: 2, index, id: 0, restore: None, moment: None },
             keys,
         };
         cluster.hosts[0].put_etcd_data(etcd_data(10, 10));

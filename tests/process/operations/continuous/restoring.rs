@@ -55,6 +55,122 @@ async fn empty_members_wait_for_the_restored_one_and_get_everything_from_it() {
     assert_same_data(&all.iter().map(|it| it.client_url.clone()).collect::<Vec<_>>()).await;
 }
 
+/// Three machines with self-repair, and a backup in which `key` was `early` and then `late`.
+struct Machines {
+    operator: Operator,
+    all: Vec<MemberAddresses>,
+    /// The times at which the key had these values.
+    early: String,
+    late: String,
+}
+
+impl Machines {
+    async fn new() -> Machines {
+        let operator = Operator::new("backup");
+        let (source, endpoints) = start_alone(&[]).await;
+        let uploader = operator.upload(&endpoints, "");
+        operator.until_covered(&source).await;
+        ctl(source.endpoint(), "put key early");
+        let early = operator.until_covered(&source).await;
+        ctl(source.endpoint(), "put key late");
+        let late = operator.until_covered(&source).await;
+        drop((uploader, source));
+        Machines { operator, all: ["a", "b", "c"].map(MemberAddresses::free).into(), early, late }
+    }
+
+    fn data_dir(&self, at: usize) -> PathBuf {
+        self.operator.path(&self.all[at].name)
+    }
+
+    fn restore(&self, at: usize, time: &str) {
+        let MemberAddresses { name, peer_url, .. } = &self.all[at];
+        let list = Vec::from_iter(self.all.iter().map(|it| format!("{}={}", it.name, it.peer_url)));
+        self.operator.run(&format!(
+            "restore URL --time={time} --data-dir={name} --name={name} --initial-cluster={} \
+             --initial-advertise-peer-urls={peer_url}",
+            list.join(",")
+        ));
+    }
+
+    fn start(&self, at: usize) -> Server {
+        let alone =
+            Launch::alone(&program_under_test(), &self.data_dir(at), &["--quorate-self-repair"]);
+        Server::launch(Launch { addresses: self.all[at].clone(), all: self.all.clone(), ..alone })
+    }
+}
+
+async fn assert_value(members: &mut [Server], expected: &str) {
+    for member in members {
+        member.until_ready().await;
+        assert_eq!(ctl(member.endpoint(), "get key --print-value-only").trim_end(), expected);
+    }
+}
+
+async fn assert_sets_restore_aside(mut member: Server) {
+    assert_eq!(member.until_exit(DEADLINE).await.code(), Some(1));
+    member.until_line("It is set aside", DEADLINE).await;
+}
+
+/// Regression: the later moment won, although it was an abandoned attempt.
+#[tokio::test]
+#[ignore = "slow"]
+async fn members_with_different_moments_wait_and_name_both() {
+    let machines = Machines::new().await;
+    machines.restore(0, &machines.early);
+    machines.restore(1, &machines.late);
+    let mut members = [0, 1, 2].map(|at| machines.start(at));
+    for member in &members {
+        let line = member.until_line("restored different moments", DEADLINE).await;
+        assert_eq!(line.matches("last write at 2").count(), 2, "{line}");
+        assert!(machines.all[..2].iter().all(|it| line.contains(&it.peer_url)), "{line}");
+    }
+    members[1].kill().await;
+    let reset = ["member", "reset", "--discard-restore", "--data-dir"];
+    output(Command::new(quoratectl()).args(reset).arg(machines.data_dir(1)));
+    members[1].restart();
+    assert_value(&mut members, "early").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn late_member_with_another_moment_fails_once_and_then_joins() {
+    let machines = Machines::new().await;
+    machines.restore(0, &machines.late);
+    machines.restore(1, &machines.early);
+    let mut members = [0, 2].map(|at| machines.start(at));
+    assert_value(&mut members, "late").await;
+    assert_sets_restore_aside(machines.start(1)).await;
+    assert_value(&mut [machines.start(1)], "late").await;
+}
+
+/// Regression: the refused restore stayed in place, and won once a disk was lost while the third member was down.
+#[tokio::test]
+#[ignore = "slow"]
+async fn refused_restore_does_not_win_a_later_outage() {
+    let machines = Machines::new().await;
+    machines.restore(0, &machines.late);
+    let mut members = [0, 1, 2].map(|at| machines.start(at));
+    assert_value(&mut members, "late").await;
+    ctl(members[2].endpoint(), "put key acknowledged");
+    members[0].kill().await;
+    fs::remove_dir_all(machines.data_dir(0)).unwrap();
+    machines.restore(0, &machines.early);
+    assert_sets_restore_aside(machines.start(0)).await;
+
+    drop(members);
+    fs::remove_dir_all(machines.data_dir(1)).unwrap();
+    let members = [0, 1].map(|at| machines.start(at));
+    for member in &members {
+        member
+            .until_line("has no data, and waits: it cannot tell whether its cluster runs", DEADLINE)
+            .await;
+    }
+    let _survivor = machines.start(2);
+    for member in &members {
+        member.until_line("the other members have no majority", DEADLINE).await;
+    }
+}
+
 /// Regression: sled ran `sync`, which flushes every file system of the machine, whenever the storage was opened.
 #[tokio::test]
 async fn no_command_runs_the_program_sync() {

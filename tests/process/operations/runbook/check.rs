@@ -37,6 +37,7 @@ pub(super) const ADVICE: &[&str] = &[
     "older than the cluster",
     "peer URLs have no leader",
     "permanently removed from the cluster",
+    "restored different moments",
     "serves another cluster",
     "the other members have no majority",
     "this member has no data",

@@ -44,6 +44,11 @@ impl Peers {
         }
     }
 
+    /// Whether [`Peers::mark_if_misdirected`] has marked the call with `metadata`.
+    pub(crate) fn is_misdirected(metadata: &MetadataMap) -> bool {
+        metadata.contains_key(MISDIRECTED)
+    }
+
     /// Refuses the member `from` of `cluster_id` if its call is misdirected, and comes from another formation.
     pub(in crate::peers) fn check_address(
         &self,
@@ -51,7 +56,7 @@ impl Peers {
         cluster_id: u64,
         metadata: &MetadataMap,
     ) -> Result<(), Status> {
-        if !metadata.contains_key(MISDIRECTED) {
+        if !Peers::is_misdirected(metadata) {
             return Ok(());
         }
         let own = self.formation();

@@ -99,6 +99,11 @@ impl ForeignVoters {
         *voters = ids.map(|id| (id, voters.get(&id).copied().flatten())).collect();
     }
 
+    /// Whether `member` is a voter.
+    pub(super) fn has(&self, member: u64) -> bool {
+        self.0.read().contains_key(&member)
+    }
+
     /// Whether `member` is the only voter.
     fn has_only(&self, member: u64) -> bool {
         self.0.read().keys().eq([&member])
