@@ -20,10 +20,9 @@
 //! **Limit:** the member waits at most an election timeout for responses. It does not notice that its disk is old if
 //! the leader does not respond in that time, or has not received the acknowledgement of the lost entries.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use openraft::storage::RaftLogStorage;
@@ -73,7 +72,12 @@ pub async fn rejoin_check(
         skip_terms(log, me, state.level()).await.map_err(|error| failed(&error))?;
     }
     let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != me);
-    let replies = request_replies(peers, log, others.collect(), timeout).await;
+    let deadline = clock::now() + timeout;
+    let ask = async |other| {
+        let reply = request_reply(peers, log, other, deadline).await?;
+        check_not_forked(peers, log, other, reply.committed).is_ok().then_some(reply)
+    };
+    let replies: Vec<_> = join_all(others.map(ask)).await.into_iter().flatten().collect();
     save_replies(log, &replies).await.map_err(|error| failed(&error))
 }
 
@@ -103,51 +107,39 @@ async fn skip_terms(log: &LogStore, me: u64, level: Level) -> io::Result<()> {
         .await
 }
 
-/// Repeats the requests until all members have responded or `timeout` has passed.
-async fn request_replies(
+/// Repeats the request to the member `other` until it has responded or `deadline` has passed.
+async fn request_reply(
     peers: &Peers,
     log: &LogStore,
-    mut silent: BTreeSet<u64>,
-    timeout: Duration,
-) -> Vec<RejoinReply> {
-    let deadline = clock::now() + timeout;
-    let mut replies = Vec::new();
-    let mut preliminary = BTreeMap::new();
+    other: u64,
+    deadline: Instant,
+) -> Option<RejoinReply> {
     let request = RejoinRequest {
         last: log.last_log_id().as_ref().map(codec::log_id_to_pb),
         committed: log.committed().as_ref().map(codec::log_id_to_pb),
     };
+    let mut preliminary = None;
+    let mut first_failure = None;
     loop {
         let left = deadline.saturating_duration_since(clock::now());
-        let requests = silent.iter().map(|other| async {
-            let reply = peers.rejoin(*other, request, left).await;
-            let check = |reply: RejoinReply| {
-                check_not_forked(peers, log, *other, reply.committed).map(|()| reply)
-            };
-            (*other, reply.and_then(check))
-        });
-        for (other, answer) in join_all(requests).await {
-            match answer {
-                Ok(reply) => replies.push(reply),
-                // Unless the other member refuses this one, it counts as silent, and is asked again.
-                Err(status) if status.code() != Code::FailedPrecondition => {
-                    let reply = preliminary_reply(&status).filter(|reply| {
-                        check_not_forked(peers, log, other, reply.committed).is_ok()
-                    });
-                    preliminary.extend(reply.map(|reply| (other, reply)));
-                    continue;
-                }
-                Err(status) => {
-                    tracing::debug!(member = format!("{other:x}"), %status, "rejoin check refused")
+        match peers.rejoin(other, request, left).await {
+            Ok(reply) => return Some(reply),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                tracing::debug!(member = format!("{other:x}"), %status, "rejoin check refused");
+                return None;
+            }
+            Err(status) => {
+                preliminary = preliminary_reply(&status).or(preliminary);
+                // The last request has hardly any time, so its error would hide the cause.
+                let failure = first_failure.get_or_insert(status);
+                if clock::now() >= deadline {
+                    if preliminary.is_none() {
+                        // Otherwise the first write would wait for this member again, to compare clocks.
+                        peers.mark_unreachable(other, failure);
+                    }
+                    return preliminary;
                 }
             }
-            silent.remove(&other);
-        }
-        if silent.is_empty() || clock::now() >= deadline {
-            // A preliminary reply counts only if no final one has followed.
-            preliminary.retain(|other, _| silent.contains(other));
-            replies.extend(preliminary.into_values());
-            return replies;
         }
         tokio::time::sleep(REJOIN_RETRY).await;
     }
