@@ -53,11 +53,11 @@ def is_ready(pod: Object) -> bool:
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
-def await_running(*names: str) -> None:
+def await_running(*names: str, selector: str = VOTERS) -> None:
     def is_running(pod: Object) -> bool:
         return any("running" in it["state"] for it in pod["status"].get("containerStatuses", []))
 
-    until(f"{names} run", lambda: set(names) <= {name for name, pod in pods().items() if is_running(pod)})
+    until(f"{names} run", lambda: set(names) <= {name for name, pod in pods(selector).items() if is_running(pod)})
 
 
 def await_rollout(workload: str = "statefulset/quorate") -> None:

@@ -470,8 +470,8 @@ class PlainManifests(Case):
         self.addCleanup(shell, "cd deploy/kubernetes; kubectl delete -f quorate.yaml -f backup.yaml")
         follow_notes(shell("quoratectl cert init --kubernetes=default"), "kubectl")
         shell("kubectl apply -f deploy/kubernetes/backup.yaml")
-        await_running(*MEMBERS)
-        shell(block(PAGE, "Helm", "member init"))
+        await_running(*MEMBERS, selector="app.kubernetes.io/name=quorate")
+        shell(block(PAGE, "Plain manifests", "member init"))
         run("ctl put a saved; kubectl create job save --from=cronjob/quorate-backup")
         shell(f"kubectl wait --for=condition=complete --timeout={TIMEOUT_SECONDS}s job/save")
         saved = re.findall(r"snapshot-(\d{4})(..)(..)T(..)(..)(..)Z", shell("kubectl logs job/save"))[0]
@@ -528,4 +528,4 @@ class Bucket(Case):
 
 
 if __name__ == "__main__":
-    main(Changes, Restarts, OtherReleases, Bucket, Losses)
+    main(Changes, Restarts, OtherReleases, Bucket, Losses, PlainManifests)
