@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -447,20 +446,22 @@ async fn apply_finishes_a_change_that_was_begun_and_leaves_replicas() {
         machines.member('4').line("quoratectl member replace")
     })
     .await;
-    // It stays a learner while it is down, as after an `apply` that was killed.
+    // With this list and this port, it neither finds the cluster nor is called. So it stays a learner, as after an
+    // `apply` that was killed.
+    machines.launch('4', "4");
     machines.member('4').kill().await;
+    let listen = format!("--listen-peer-urls={}", machines.url('4', free_port()));
+    let flags = [&machines.member('4').launched().extra[..], &[listen]].concat();
+    machines.member('4').restart_with(&flags);
+    machines.member('4').until_line(WAITS, TIMEOUT).await;
     let line = format!(
         "member replace {replaced} --no-wait --peer-urls={}",
         machines.url('4', machines.peer_port)
     );
     ctl(&endpoints, &line);
-    let mut apply =
-        command_line(&endpoints, &format!("member apply {} --yes", machines.hosts("124")));
-    let mut apply = apply.stdout(Stdio::piped()).spawn().unwrap();
-    let mut printed = BufReader::new(apply.stdout.take().unwrap()).lines();
-    assert!(printed.next().unwrap().unwrap().contains("1. wait until"));
+    assert!(machines.apply("1", "124", "--dry-run").unwrap().contains("1. wait until"));
     machines.launch('4', "4");
-    assert!(apply.wait().unwrap().success());
+    machines.apply("1", "124", "--yes").unwrap();
     assert_eq!(machines.voters("1"), "124");
     assert!(machines.apply("1", "1245", "--yes").unwrap().contains("nothing was changed"));
     ctl(&endpoints, &format!("member remove {}", machines.hosts("5")));
