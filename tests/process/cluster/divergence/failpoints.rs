@@ -10,7 +10,7 @@ use support::redis::Redis;
 use support::server::{DISAGREEMENT, Launch, MemberAddresses, Server, program_under_test};
 use support::zookeeper::{self, ZooKeeper, create, set_data};
 
-use super::{TIMEOUT, api_flags, assert_others_serve, until_comparing, until_taken_out};
+use super::{TIMEOUT, api_flags, assert_others_serve, until_latest_level, until_taken_out};
 
 /// Flips one bit of the text `poison` in a command. Sizes, revisions and counters all remain equal.
 const MISREAD: &str = "misread_text=return(poison)";
@@ -32,7 +32,8 @@ async fn assert_is_found(bug: &str, trigger: impl AsyncFnOnce(&Server)) {
     let mut cluster = Cluster { members: all.iter().map(launch).collect() };
     cluster.expect_difference();
     for member in &mut cluster.members {
-        until_comparing(member).await;
+        member.until_ready().await;
+        until_latest_level(member).await;
     }
     // A change of the leader could fail the trigger's request.
     cluster.make_leader(0).await;

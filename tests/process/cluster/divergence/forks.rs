@@ -18,7 +18,7 @@ use super::recovery::{SELF_REPAIR, until_repaired};
 use super::taken_out::{assert_serves_nothing, assert_taken_out_in_time};
 use super::volumes::{self, Side};
 use super::{
-    TIMEOUT, assert_others_serve, kill_all, restart_adding, until_applied, until_comparing,
+    TIMEOUT, assert_others_serve, kill_all, restart_adding, until_applied, until_latest_level,
 };
 
 /// The member that gets the drill's volume, unless a test says otherwise.
@@ -54,8 +54,8 @@ impl Drill {
     async fn new(real: Course, drill: Course) -> Drill {
         let mut cluster = Cluster::start(&program_under_test(), 3);
         cluster.expect_difference();
-        for member in &mut cluster.members {
-            until_comparing(member).await;
+        for member in &cluster.members {
+            until_latest_level(member).await;
         }
         write(&cluster.members[0], "old", 1).await;
         kill_all(&mut cluster).await;

@@ -51,9 +51,7 @@ async fn status_of(member: &Server) -> StatusResponse {
     until("the member reports its status", async || status(member.endpoint()).await).await
 }
 
-/// Waits until a member that has just started is ready, at the latest feature level.
-async fn until_comparing(member: &mut Server) {
-    member.until_ready().await;
+async fn until_latest_level(member: &Server) {
     let level = async || metric(member.endpoint(), "quorate_feature_level").await;
     until_true("the level has risen", async || level().await == f64::from(level::LATEST.0)).await;
 }

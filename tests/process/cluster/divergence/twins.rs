@@ -22,7 +22,7 @@ use support::server::{MemberAddresses, Server, program_under_test};
 use support::zookeeper::{self, ZooKeeper, create, get_children};
 
 use super::volumes::{self, Side, volume};
-use super::{TIMEOUT, api_flags, kill_all, status_of, until_applied, until_comparing};
+use super::{TIMEOUT, api_flags, kill_all, status_of, until_applied, until_latest_level};
 
 /// A text in the real command, and what the twin has instead.
 const REAL_TEXT: &str = "original";
@@ -196,7 +196,8 @@ pub(super) async fn start_cluster() -> Cluster {
     };
     let mut members: Vec<Server> = all.iter().map(spawn).collect();
     for member in &mut members {
-        until_comparing(member).await;
+        member.until_ready().await;
+        until_latest_level(member).await;
     }
     Cluster { members }
 }
