@@ -141,6 +141,10 @@ pub struct AppendRequest {
     /// The sender is a sole voter that the receiver has not followed yet. So if they have forked, either may be wrong.
     #[prost(bool, tag = "7")]
     pub is_unconfirmed: bool,
+    /// Only in the first request of a stream: the last entry that the sender knows to be committed. A new leader omits
+    /// `committed` until it has committed an entry itself.
+    #[prost(message, optional, tag = "8")]
+    pub known_committed: ::core::option::Option<LogId>,
 }
 /// Which leaders have written the sender's log. See crates/raft/src/log/lineage.rs.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -19,6 +19,7 @@ use quorate_tasks::{self as tasks, clock};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
+use crate::codec;
 use crate::peers::{PeerChannel, Traffic, wire};
 use crate::types::TypeConfig;
 
@@ -150,13 +151,20 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
 struct Opening {
     comparison: Option<pb::Comparison>,
     lineage: pb::Lineage,
+    known_committed: Option<pb::LogId>,
     is_unconfirmed: bool,
 }
 
 impl Opening {
     fn add_to(self, request: AppendRequest) -> AppendRequest {
-        let Opening { comparison, lineage, is_unconfirmed } = self;
-        AppendRequest { comparison, lineage: Some(lineage), is_unconfirmed, ..request }
+        let Opening { comparison, lineage, known_committed, is_unconfirmed } = self;
+        AppendRequest {
+            comparison,
+            lineage: Some(lineage),
+            known_committed,
+            is_unconfirmed,
+            ..request
+        }
     }
 }
 
@@ -165,10 +173,13 @@ impl NetworkClient {
         let is_heartbeat = self.appends == Traffic::Control;
         // Each heartbeat is a stream of its own, and a lineage can have 25 KB.
         let is_known = self.is_accepted.swap(false, Relaxed) && is_heartbeat;
+        // Read before the lineage, so that the lineage includes it.
+        let known_committed = self.log.committed().as_ref().map(codec::log_id_to_pb);
         let lineage = (!is_known).then(|| wire::lineage_to_pb(&self.log.claim().lineage));
         Opening {
             comparison: is_heartbeat.then(|| self.comparison.request_for(self.target)).flatten(),
             lineage: lineage.unwrap_or_default(),
+            known_committed,
             is_unconfirmed: self.peers.stale_disk().is_suspect_beside(&self.log, self.target),
         }
     }

@@ -211,7 +211,11 @@ impl AppendRequests {
         let malformed = |error: CodecError| self.undecodable(&error.to_string());
         let lineage = message.lineage.take();
         let is_omitted = lineage.as_ref().is_some_and(|lineage| lineage.starts.is_empty());
-        let claim = wire::claim_from_pb(lineage, message.committed).map_err(malformed)?;
+        // A new leader must not be mistaken for a deposed one, which would get this member's term in the response.
+        // Without its known commit, `new_leader_takes_no_term_from_a_copy` fails.
+        let committed =
+            message.committed.into_iter().chain(message.known_committed).max_by_key(|id| id.index);
+        let claim = wire::claim_from_pb(lineage, committed).map_err(malformed)?;
         let request = wire::append_request_from_pb(message, self.sender).map_err(malformed)?;
         let forks = &self.follower.engine.replica.forks;
         // The leader has not noticed that this member has restarted. The error makes it send its lineage.

@@ -6,6 +6,7 @@ use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
 
 use crate::sim::forks::{COPY, Copied, Course, REAL, Side, Story, play};
+use crate::sim::machines::host::Crash;
 use crate::sim::machines::net::peer_urls;
 use crate::sim::plan::Plan;
 use crate::sim::scenarios::{SECOND, SimCluster, run_scenario, run_scenario_in};
@@ -55,6 +56,30 @@ pub(crate) fn copy_that_is_behind_gets_no_snapshot(seed: u64) -> Vec<String> {
             after_swap: Duration::ZERO,
         };
         play(cluster, &story).await;
+    })
+}
+
+/// Regression: the first requests of a new leader named no committed entry. So the copy mistook it for a deposed leader,
+/// and responded with its own vote. If that vote was for the same member, the member led on in the copy's term, and wrote
+/// other entries under the copy's log ids.
+pub(crate) fn new_leader_takes_no_term_from_a_copy(seed: u64) -> Vec<String> {
+    const ELECTIONS: u32 = 10;
+    run_scenario(seed, async |cluster| {
+        let leader = cluster.settled_leader().await;
+        let story = Story {
+            before_fork: Duration::ZERO,
+            real: Course::default(),
+            copy: Course { elections: ELECTIONS, ..Course::default() },
+            order: vec![0, 1, 2],
+            swapped: [leader].into(),
+            restarts_all: false,
+            start_pause: Duration::ZERO,
+            after_swap: Duration::ZERO,
+        };
+        play(cluster, &story).await;
+        cluster.hosts[leader].crash(Crash::Kill).await;
+        let rule = "terms do not cross a fork (crates/raft/src/replica/forks.rs)";
+        cluster.check_term(ELECTIONS.into(), rule);
     })
 }
 

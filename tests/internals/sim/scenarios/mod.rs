@@ -877,6 +877,7 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("diverged_member_is_found_while_it_lags", divergence::diverged_member_is_found_while_it_lags),
     ("fork_copy_that_is_ahead_wins_no_election", forks::copy_that_is_ahead_wins_no_election),
     ("fork_copy_that_is_behind_gets_no_snapshot", forks::copy_that_is_behind_gets_no_snapshot),
+    ("fork_new_leader_takes_no_term_from_a_copy", forks::new_leader_takes_no_term_from_a_copy),
     ("fork_copy_of_an_idle_cluster_is_taken_out", forks::copy_of_an_idle_cluster_is_taken_out),
     (
         "fork_replica_from_a_copy_does_not_stop_its_sole_voter",
