@@ -127,8 +127,18 @@ fn plan(seed: u64) -> Plan {
         members: false,
         ..plan.faults
     };
-    let members = if Rng::with_seed(seed ^ 0xf02c).bool() { 3 } else { 5 };
-    Plan { members, spares: 0, release: level::LATEST, faults, ..plan }
+    let mut rng = Rng::with_seed(seed ^ 0xf02c);
+    // The sides are short-lived, so they purge only if they keep very few entries.
+    let retained = if rng.u8(..5) == 0 { 5_000 } else { rng.u64(1..10) };
+    Plan {
+        members: if rng.bool() { 3 } else { 5 },
+        spares: 0,
+        release: level::LATEST,
+        snapshot_count: 2 * retained,
+        catchup_entries: retained,
+        faults,
+        ..plan
+    }
 }
 
 /// Runs `seed` to its end.

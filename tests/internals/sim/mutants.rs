@@ -66,6 +66,8 @@ const MUTANTS: &[(&str, &str)] = &[
         "mutant_mix_incarnations",
         "Members of two incarnations of a cluster accept each other's entries.",
     ),
+    ("mutant_fork_any_candidate", "A member votes for a candidate that has forked from it."),
+    ("mutant_fork_any_leader", "A member follows a leader that has forked from it."),
     ("mutant_raise_alone", "The feature level rises although some members do not support it."),
     ("mutant_lose_newest", "A log opens without its newest segment."),
     ("mutant_vote_when_added", "A new member counts towards the quorum before it runs."),

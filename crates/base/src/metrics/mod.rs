@@ -64,8 +64,6 @@ pub struct Metrics {
     pub promotions: AtomicU64,
     /// `quorate_early_commits_total`, counted by a follower.
     pub early_commits: AtomicU64,
-    /// How often a message has shown that its sender has forked from this member. It is not exported.
-    pub forks_seen: AtomicU64,
     /// `etcd_server_snapshot_apply_in_progress_total`.
     pub snapshots_applying: AtomicU64,
     description: OnceLock<description::Description>,
@@ -140,7 +138,6 @@ impl Metrics {
             heartbeat_failures: AtomicU64::new(0),
             promotions: AtomicU64::new(0),
             early_commits: AtomicU64::new(0),
-            forks_seen: AtomicU64::new(0),
             copy_followed_at: AtomicU64::new(0),
             snapshots_applying: AtomicU64::new(0),
             description: OnceLock::new(),

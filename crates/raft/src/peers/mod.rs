@@ -39,7 +39,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -444,7 +444,6 @@ impl Peers {
              cluster? See \"Members have different data\" in docs/troubleshooting.md",
             self.member_id
         );
-        self.metrics.forks_seen.fetch_add(1, Ordering::Relaxed);
         self.log_problem(
             member,
             "a member has another history",

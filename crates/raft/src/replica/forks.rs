@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use super::comparison::Comparison;
+use crate::codec;
 use crate::log::{Claim, Contradiction, LogStore};
 use crate::peers::Peers;
 use crate::types::{Term, TypeConfig};
@@ -69,7 +70,18 @@ impl Forks {
     ) -> Candidate {
         match self.log.contradiction(claim, request.last_log_id.into_iter()) {
             None => Candidate::Eligible,
-            Some(Contradiction { is_fork: false, .. }) => Candidate::Lacking,
+            Some(Contradiction { is_fork: false, .. }) => {
+                let last =
+                    request.last_log_id.as_ref().map(codec::log_id_to_pb).unwrap_or_default();
+                // The simulation checks with this line that the candidate could not have won.
+                tracing::debug!(
+                    last.term,
+                    last.leader,
+                    last.index,
+                    "refusing a candidate that lacks a committed entry"
+                );
+                Candidate::Lacking
+            }
             Some(Contradiction { is_fork: true, index }) => {
                 self.peers.report_fork(request.vote.leader_id.node_id, index);
                 Candidate::Forked

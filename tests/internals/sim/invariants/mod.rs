@@ -18,9 +18,11 @@ mod log_matching;
 mod no_false_alarm;
 mod no_fork;
 mod one_leader_a_term;
+mod refused_cannot_win;
 mod same_state;
 
 pub(crate) use log_matching::{LogMatching, LoggedEntry};
+pub(crate) use refused_cannot_win::REFUSAL;
 
 /// The effect of an entry, as written to one member's storage.
 pub(crate) struct Commit<'b> {
@@ -45,6 +47,7 @@ struct Inner {
     one_leader: one_leader_a_term::OneLeaderATerm,
     same_state: same_state::SameState,
     log_matching: LogMatching,
+    refused: refused_cannot_win::RefusedCannotWin,
     /// The members whose data a scenario has changed or swapped.
     altered: BTreeSet<usize>,
     /// Whether a scenario has started a second history.
@@ -86,6 +89,7 @@ impl Checks {
 
     /// The violations so far.
     pub(crate) fn violations(&self) -> Vec<String> {
+        self.check_refusals();
         let inner = self.inner.lock();
         let alarm = no_false_alarm::check(&self.log).filter(|_| inner.altered.is_empty());
         let fork = no_fork::check(&self.log).filter(|_| !inner.may_fork);
@@ -119,7 +123,9 @@ impl Checks {
     pub(crate) fn committed(&self, member: usize, batch: &Batch) {
         let Some(commit) = decode(batch) else { return };
         traces::applied(member, commit.index);
+        self.check_refusals();
         let mut inner = self.inner.lock();
+        inner.refused.applied(&commit);
         inner.commits += 1;
         let is_altered = inner.altered.contains(&member);
         let found = [
@@ -130,6 +136,18 @@ impl Checks {
         drop(inner);
         for (rule, text) in found.into_iter().flatten() {
             self.violated(rule, format!("member {member}: {text}"));
+        }
+    }
+
+    /// Checks the candidates that were refused since the last commit.
+    fn check_refusals(&self) {
+        for line in self.log.take_refusals() {
+            let inner = self.inner.lock();
+            let found = inner.refused.check(&line).filter(|_| !inner.may_fork);
+            drop(inner);
+            if let Some((rule, text)) = found {
+                self.violated(rule, text);
+            }
         }
     }
 

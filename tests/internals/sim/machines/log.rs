@@ -15,6 +15,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 
+use crate::sim::invariants::REFUSAL;
+
 /// The simulated time.
 pub(crate) fn now() -> Instant {
     Instant::from_std(clock::now())
@@ -31,6 +33,7 @@ struct Inner {
     text: Mutex<String>,
     difference: OnceLock<String>,
     fork: OnceLock<String>,
+    refusals: Mutex<Vec<String>>,
 }
 
 impl EventLog {
@@ -42,6 +45,7 @@ impl EventLog {
             text: Mutex::default(),
             difference: OnceLock::new(),
             fork: OnceLock::new(),
+            refusals: Mutex::default(),
         };
         EventLog { inner: Arc::new(inner) }
     }
@@ -82,9 +86,16 @@ impl EventLog {
         self.inner.fork.get().map(String::as_str)
     }
 
+    /// The lines since the last call in which a voter has refused a candidate for its history.
+    pub(crate) fn take_refusals(&self) -> Vec<String> {
+        std::mem::take(&mut self.inner.refusals.lock())
+    }
+
     /// Captures the log output of members on this thread while the guard lives.
     pub(crate) fn capture(&self) -> tracing::subscriber::DefaultGuard {
-        let targets = Targets::new().with_target("quorate", LevelFilter::INFO);
+        let targets = Targets::new()
+            .with_target("quorate", LevelFilter::INFO)
+            .with_target("quorate_raft::replica::forks", LevelFilter::DEBUG);
         let lines = tracing_subscriber::fmt::layer()
             .with_writer(self.clone())
             .without_time()
@@ -116,6 +127,9 @@ impl io::Write for Line {
         }
         if text.contains(FORKED) {
             self.0.inner.fork.get_or_init(|| format!("{source}: {}", text.trim()));
+        }
+        if text.contains(REFUSAL) {
+            self.0.inner.refusals.lock().push(format!("{source}: {}", text.trim()));
         }
         Ok(bytes.len())
     }
