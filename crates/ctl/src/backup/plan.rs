@@ -200,6 +200,8 @@ struct Period {
     details: String,
     /// `None` for a gap.
     history: Option<Id>,
+    /// The last log entry that it restores; `None` for a gap, or if that is unknown.
+    index: Option<u64>,
 }
 
 /// The times that can be restored, and the gaps between them, in order.
@@ -211,6 +213,7 @@ fn periods(catalog: &Catalog) -> Vec<Period> {
         to: Time { unix_ms: to },
         details,
         history: None,
+        index: None,
     };
     let mut rows = Vec::new();
     let mut covered: Vec<_> =
@@ -229,6 +232,7 @@ fn periods(catalog: &Catalog) -> Vec<Period> {
         let history = Some(Owner::history_of(span.chain));
         rows.push(Period {
             history,
+            index: Some(span.end.index),
             ..row("continuous", start.unix_ms, span.end.unix_ms, details)
         });
         last = last.filter(|last| last.end.unix_ms > span.end.unix_ms).or(Some(span));
@@ -239,6 +243,7 @@ fn periods(catalog: &Catalog) -> Vec<Period> {
     }
     let snapshot = |it: &Snapshot| Period {
         history: Some(it.history()),
+        index: Some(it.point().index).filter(|index| *index > 0),
         ..row("snapshot", it.unix_ms, it.unix_ms, it.name.clone())
     };
     rows.extend(catalog.snapshots.iter().map(snapshot));
@@ -258,18 +263,20 @@ pub(crate) fn describe(catalog: &Catalog, is_json: bool, out: &mut dyn Write) ->
                 "from": it.from.to_string(),
                 "to": it.to.to_string(),
                 "details": it.details,
+                "index": it.index,
                 "history": it.history.map(|id| id.to_string()),
             })
         });
         writeln!(out, "{}", json!({ "changed": false, "periods": Vec::from_iter(periods) }))?;
     } else {
-        let rows = periods.map(|Period { kind, from, to, details, history }| {
+        let rows = periods.map(|Period { kind, from, to, details, history, index }| {
+            let index = index.map(|index| format!(" (log index {index})"));
             let of = history.filter(|_| are_several).map(|id| format!(" in history {id}"));
             vec![
                 kind.to_owned(),
                 from.to_string(),
                 to.to_string(),
-                details + &of.unwrap_or_default(),
+                details + &index.unwrap_or_default() + &of.unwrap_or_default(),
             ]
         });
         let lines =
