@@ -115,7 +115,7 @@ pub(crate) struct Clients<'m> {
     /// The flag with which `quoratectl` logs in.
     login: Option<&'static str>,
     /// The command that reads the first version of `app/config`.
-    past_read: &'static str,
+    pub(super) past_read: &'static str,
 }
 
 impl<'m> Clients<'m> {
@@ -498,7 +498,7 @@ fn restore_snapshot(release: &str, scratch: &Path) -> PathBuf {
     io::copy(&mut packed, &mut File::create(&file).unwrap()).unwrap();
     output(
         Command::new(quoratectl())
-            .args(["snapshot", "restore"])
+            .args(["snapshot", "restore", "--keep-revision"])
             .arg(file)
             .args(restore_flags(&dir)),
     );

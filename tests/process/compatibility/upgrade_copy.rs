@@ -130,7 +130,7 @@ async fn tombstones_of_release_0_7_0_are_preserved() {
 async fn tombstones_in_a_snapshot_of_release_0_7_0_are_restored() {
     let scratch = unpacked();
     let dir = scratch.path().join("restored");
-    restore(quoratectl(), &scratch.path().join("snapshot.db"), &dir, &[]);
+    restore(quoratectl(), &scratch.path().join("snapshot.db"), &dir, &["--keep-revision"]);
     check_watches(&start(&dir, &[]).await).await;
 }
 

@@ -74,6 +74,6 @@ async fn watch_rule_of_release_0_8_0_keeps_working_without_its_names() {
     unpack(&fixture(RELEASE, FIXTURE), scratch.path());
     check(&scratch.path().join("data")).await;
     let restored = scratch.path().join("restored");
-    restore(quoratectl(), &scratch.path().join("snapshot.db"), &restored, &[]);
+    restore(quoratectl(), &scratch.path().join("snapshot.db"), &restored, &["--keep-revision"]);
     check(&restored).await;
 }

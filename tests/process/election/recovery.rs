@@ -63,7 +63,7 @@ async fn candidates_and_observers_continue_after_a_restore_to_a_lower_revision()
     let _watch = logged(&contest, "events", "watch --resume --rev=1 other");
     until_logged(&contest, "leaders", "\na\n");
     until_logged(&contest, "events", "lost");
-    restore(&mut server, &contest, &[]).await;
+    restore(&mut server, &contest, &["--keep-revision"]).await;
     contest.queue_of(3);
     until_logged(&contest, "events", "restored from a backup");
     block_until("the watch continues", || {
@@ -78,7 +78,7 @@ async fn candidates_and_observers_continue_after_a_restore_to_a_lower_revision()
 #[tokio::test]
 #[ignore = "slow"]
 async fn holders_that_a_restore_has_forgotten_stop_before_their_next_renewal() {
-    for flags in [&[][..], &["--bump-revision=1000", "--mark-compacted"]] {
+    for flags in [&["--keep-revision"][..], &[]] {
         let (mut server, contest) = Contest::alone();
         contest.ctl(&["snapshot", "save", "backup"]);
         let mut holder = contest.elect("a", LONG_TTL, POLITE);
@@ -117,7 +117,7 @@ async fn mirror_copies_again_after_a_restore() {
     source.ctl(&["put", "k", "saved"]);
     source.ctl(&["snapshot", "save", "backup"]);
     let _mirror = logged(&source, "log", &format!("make-mirror --resume {}", copy.endpoints));
-    for flags in [&[][..], &["--bump-revision=1000", "--mark-compacted"]] {
+    for flags in [&["--keep-revision"][..], &[]] {
         source.ctl(&["put", "k", "lost"]);
         until_copied("lost");
         restore(&mut server, &source, flags).await;

@@ -287,8 +287,8 @@ fn restore_snapshot(operator: &mut Operator, kind: Restore) {
         operator.settle("a handover", Operator::hand_over);
     }
     let flags = match kind {
-        Restore::ByRunbook | Restore::AtOnce => "--bump-revision=1000000000 --mark-compacted",
-        Restore::Unraised => "",
+        Restore::ByRunbook | Restore::AtOnce => "",
+        Restore::Unraised => "--keep-revision",
     };
     restore(operator, &format!("snapshot restore {file} {flags}"), kind, restore_all);
 }

@@ -54,6 +54,7 @@ async fn hash(server: &Server) -> (u32, i64) {
     (hash.hash, hash.header.expect("a header").revision)
 }
 
+/// Keeps the revision, so that hashes can be compared, unless there are `more` flags.
 pub(crate) fn restore(
     file: &Path,
     addresses: &MemberAddresses,
@@ -66,7 +67,8 @@ pub(crate) fn restore(
     let mut command = Command::new(quoratectl());
     command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(data_dir);
     command.args(["--name", &addresses.name, "--initial-cluster", &cluster.join(",")]);
-    output(command.args(["--initial-advertise-peer-urls", &addresses.peer_url]).args(more));
+    command.args(if more.is_empty() { &["--keep-revision"] } else { more });
+    output(command.args(["--initial-advertise-peer-urls", &addresses.peer_url]));
 }
 
 /// Starts a member on `data_dir`, with flags that list the members in `all`. The list can consist of just this member,

@@ -311,7 +311,7 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
     let backup = folder.path().join("backup.db");
     output(command_line(survivor, "--user=root:secret snapshot save").arg(&backup));
     drop(cluster);
-    let restored = restore(&backup, "").await;
+    let restored = restore(&backup, " --keep-revision").await;
     assert_eq!(revisions(restored.endpoint(), arguments), after);
 }
 

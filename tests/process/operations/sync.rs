@@ -169,7 +169,7 @@ async fn files_follow_a_compaction_and_restores() {
             let name = &launch.addresses.name;
             let peer = &launch.addresses.peer_url;
             let mut restore = command(&at);
-            restore.args(["snapshot", "restore", "--name", name]).arg(&backup);
+            restore.args(["snapshot", "restore", "--keep-revision", "--name", name]).arg(&backup);
             restore.args(["--initial-cluster", &format!("{name}={peer}")]);
             restore.args(["--initial-advertise-peer-urls", peer, "--data-dir"]);
             output(restore.arg(&launch.data_dir));

@@ -9,6 +9,7 @@ use clap::Args;
 use quorate_base::data_dir::names::{DATABASE, STATE};
 use quorate_etcd_files::packed::Writer;
 use quorate_state::ModelKind;
+use quorate_state::revision::{EPOCH_MS, of_clock};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -31,12 +32,6 @@ use crate::keys::time::Time;
 use crate::local::{Part, check_space, create_private};
 use crate::snapshot::file::{SUM_BYTES, Status, read_status};
 use crate::terminal::progress::byte_bar;
-
-/// The highest average rate at which a cluster is assumed to create revisions: 100,000 a second.
-const REVISIONS_PER_MS: u64 = 100;
-
-/// The start of 2025. Revisions that count from here stay below 10^14 until 2056. Lua prints only 14 digits.
-const EPOCH_MS: u64 = 1_735_689_600_000;
 
 /// Release 0.4.0 restored to the Unix time in microseconds, which is above this revision.
 const MICROSECONDS_MIN: u64 = 1_000_000_000_000_000;
@@ -88,9 +83,6 @@ pub(crate) struct RestoreArgs {
     options: RestoreOptions,
     #[command(flatten)]
     destination: DestinationArgs,
-    /// Keep the revision and the history. Clients that have seen later revisions must be restarted
-    #[arg(long, conflicts_with = "bump_revision")]
-    keep_revision: bool,
 }
 
 /// What a moment is fetched for.
@@ -338,7 +330,7 @@ pub(crate) async fn restore(
     is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let RestoreArgs { moment, options, destination, keep_revision } = args.clone();
+    let RestoreArgs { moment, options, destination } = args.clone();
     let is_prepared = destination.prepare;
     let destination = destination.resolve(options)?;
     let restored = blocking(move || {
@@ -359,7 +351,7 @@ pub(crate) async fn restore(
                 eprintln!("History {}", histories.describe(history));
             }
             let mut bump_revision = options.bump_revision;
-            if bump_revision == 0 && !keep_revision {
+            if bump_revision == 0 && !options.keep_revision {
                 let own = Point {
                     index: 0,
                     revision: fetched.status.store_revision,
@@ -425,14 +417,13 @@ fn unused_revision(restored: Point, others: &[Point], now: Time) -> Result<u64, 
             hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
         });
     }
-    let clock = |unix_ms: u64| unix_ms.saturating_sub(EPOCH_MS) * REVISIONS_PER_MS;
     let reached = |point: &Point| {
         let revision = point.revision.cast_unsigned();
         let since_ms = point.unix_ms.min(now.unix_ms) - CLOCK_SKEW_MS_MAX.min(point.unix_ms);
         let floor = if revision >= MICROSECONDS_MIN { now.unix_ms * 1000 } else { 0 };
-        floor.max(revision + 1 + clock(now.unix_ms) - clock(since_ms))
+        floor.max(revision + 1 + of_clock(now.unix_ms) - of_clock(since_ms))
     };
-    Ok(others.iter().chain([&restored]).map(reached).fold(clock(now.unix_ms), u64::max))
+    Ok(others.iter().chain([&restored]).map(reached).fold(of_clock(now.unix_ms), u64::max))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use quorate_base::config::{
 use quorate_base::data_dir::names::{DATABASE, PREPARED_RESTORE, RESTORE_OPTIONS};
 use quorate_etcd_files::packed::Writer;
 use quorate_etcd_files::read::BoltError;
+use quorate_state::revision::{EPOCH_MS, unused_after};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -22,6 +23,7 @@ use super::members::Members;
 use super::target;
 use crate::error::{Error, source_error};
 use crate::flags::{parse_int, parse_uint};
+use crate::keys::time::Time;
 use crate::local::{check_space, create_private};
 use crate::snapshot::file::{self, PIECE_BYTES, SUM_BYTES};
 use crate::terminal::progress::byte_bar;
@@ -70,12 +72,15 @@ pub(crate) struct RestoreOptions {
     /// Accept a file without a checksum, such as a copy of etcd's database
     #[arg(long)]
     skip_hash_check: bool,
-    /// Skip this many revisions, so that clients notice that the store has changed
+    /// Skip this many revisions; by default, enough that none is used again
     #[arg(long, default_value = "0", value_parser = parse_uint)]
     pub(crate) bump_revision: u64,
     /// Compact all older revisions; required with --bump-revision
     #[arg(long)]
     mark_compacted: bool,
+    /// Keep the revision and the history. Clients that have seen later revisions must be restarted
+    #[arg(long, conflicts_with = "bump_revision")]
+    pub(crate) keep_revision: bool,
     /// Ignored
     #[arg(long, default_value = "0", value_parser = parse_int, hide = true)]
     initial_memory_map_size: i64,
@@ -103,6 +108,8 @@ pub(crate) struct Source {
     pub(crate) last_write_ms: u64,
     /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
     pub(crate) bump_revision: u64,
+    /// Whether the members may agree on another member's number, because each has derived it from its clock.
+    pub(crate) bump_follows_clock: bool,
     /// The voters of a rebuilt state; `None` for a snapshot file.
     pub(crate) members: Option<Members>,
     /// Whether the cluster starts as a copy of the one that wrote the file.
@@ -184,6 +191,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
     if options.data_dir.is_empty() {
         crate::local::check(path)?;
     }
+    let mut skips_to = None;
     create(options, |dir| {
         crate::local::check(path)?;
         let RestoreArgs { copy: is_copy, options: RestoreOptions { bump_revision, .. }, .. } =
@@ -196,15 +204,21 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         if is_copy && !args.leave_behind {
             require_only_keys(&dir.join(DATABASE))?;
         }
-        Ok(Source { sha256, bump_revision, is_copy, ..Source::default() })
+        let source = Source { sha256, bump_revision, is_copy, ..Source::default() };
+        if is_copy || bump_revision > 0 || options.keep_revision {
+            return Ok(source);
+        }
+        let revision = file::store_revision(&dir.join(DATABASE))?.cast_unsigned();
+        let unused = *skips_to.insert(unused_revision(revision)?);
+        Ok(Source { bump_revision: unused - revision, bump_follows_clock: true, ..source })
     })?;
-    if options.bump_revision == 0 && !args.copy {
-        eprintln!(
-            "Warning: revisions after the snapshot will be used again, and so will the fencing tokens of locks. \
-             --bump-revision=1000000000 --mark-compacted avoids that"
-        );
-    }
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
+    if let Some(revision) = skips_to {
+        writeln!(
+            out,
+            "The revision advances to at least {revision}, and the older ones are compacted."
+        )?;
+    }
     options.write_next_step(out)?;
     if members_from_settings {
         writeln!(
@@ -219,6 +233,18 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         )?;
     }
     Ok(())
+}
+
+/// A revision that the cluster of a snapshot with `revision` cannot have reached.
+fn unused_revision(revision: u64) -> Result<u64, Error> {
+    let now = Time::now();
+    if now.unix_ms < EPOCH_MS {
+        return Err(Error::Hinted {
+            text: format!("this machine's clock ({now}) is wrong, so it gives no unused revision"),
+            hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
+        });
+    }
+    Ok(unused_after(revision, now.unix_ms))
 }
 
 /// Fails if the database at `path` has data whose changes a copy cannot follow.
@@ -271,6 +297,9 @@ pub(crate) fn create(
         match source.is_copy {
             true => plan["copy"] = true.into(),
             false => plan["bump-revision"] = source.bump_revision.into(),
+        }
+        if source.bump_follows_clock {
+            plan["bump-follows-clock"] = true.into();
         }
         if args.members_from_settings {
             plan["members-from-settings"] = true.into();

@@ -120,6 +120,22 @@ pub(crate) fn other_data(path: &Path) -> Result<Option<String>, Error> {
     Ok(status.other_data())
 }
 
+/// The same as [`Status::store_revision`], but without a check of the file, or memory for its keys.
+pub(crate) fn store_revision(path: &Path) -> Result<i64, Error> {
+    let mut revision = 1;
+    let is_wanted = |bucket: &[u8]| bucket == b"key" || bucket == b"meta";
+    let read = open(path)?.read(&is_wanted, &mut |bucket, key, value| {
+        let found = match bucket {
+            b"key" => revision_of(key),
+            _ => revision_of(value).filter(|_| key == b"scheduledCompactRev"),
+        };
+        revision = revision.max(found.unwrap_or(0));
+        Ok::<_, BoltError>(())
+    });
+    read.map_err(|error| damaged(path, &error))?;
+    Ok(revision)
+}
+
 /// Runs `snapshot status`.
 pub(crate) fn status(path: &Path, format: Format, out: &mut dyn Write) -> Result<(), Error> {
     let status = read_status(path)?;

@@ -37,7 +37,7 @@ async fn restored_copies_delete_only_their_own_backups() {
         let MemberAddresses { name: member_name, peer_url, .. } = &launch.addresses;
         let line = format!(
             "snapshot restore --data-dir={name} --name={member_name} --initial-cluster={member_name}={peer_url} \
-             --initial-advertise-peer-urls={peer_url}"
+             --keep-revision --initial-advertise-peer-urls={peer_url}"
         );
         output(
             Command::new(quoratectl()).current_dir(&operator.dir).args(line.split(' ')).arg(&first),
