@@ -97,7 +97,7 @@ impl WaitingApi {
         };
         let response = async {
             let message = async {
-                self.authorize(user.as_ref(), head.headers.contains_key(header::ORIGIN))?;
+                self.authorize(user.as_ref(), call.is_from_page)?;
                 receive(body).await
             };
             match head.uri.path().strip_prefix("/quorate.operate.Membership/") {

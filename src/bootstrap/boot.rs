@@ -19,8 +19,9 @@ use quorate_raft::types::MemberNode;
 use quorate_raft::{
     BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
     Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, Waiting, bootstrap_plan,
-    check_others_stopped, find_added, find_cluster, find_members, force_new_cluster,
-    newest_membership, record_force_flag, rejoin_check, wait_for_upgraded_majority,
+    check_others_stopped, complete_forced_cluster, find_added, find_cluster, find_members,
+    force_new_cluster, newest_membership, record_force_flag, rejoin_check,
+    wait_for_upgraded_majority,
 };
 use quorate_state::IMPORT_LEVEL_MIN;
 use quorate_state::level::{ClusterVersion, FLOOR, Level};
@@ -64,8 +65,6 @@ pub struct Boot<P> {
     pub node_options: NodeOptions,
     /// `--force-new-cluster`: the majority is lost, and the member continues alone.
     pub forces_new_cluster: bool,
-    /// Whether that applies only to this start, so that it cannot have been left in the settings.
-    pub is_forced_once: bool,
     /// `--initial-advertise-peer-urls`, sorted, if it is set. A member that is forced to continue alone takes them.
     pub advertised_urls: Option<Vec<String>>,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
@@ -171,6 +170,7 @@ impl<P: MemberFiles> Boot<P> {
         mut serve: impl FnMut(&Arc<PeerService>, &Arc<Peers>),
     ) -> Result<PreparedMember, BootError<P::Error>> {
         let owner = self.files.owner();
+        let is_restored = self.files.initial_data().is_some_and(|data| data.restore.is_some());
         let cluster @ FoundCluster { identity, .. } = self.identify(&mut serve).await?;
         let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers), Arc::clone(&self.membership.waiting));
@@ -200,10 +200,11 @@ impl<P: MemberFiles> Boot<P> {
         let is_restart = owner.is_some() || files.log.has_seen_term();
         // As in etcd, the flag has no effect on a member without data.
         if self.forces_new_cluster && !files.are_empty() {
-            let urls = self.advertised_urls.as_deref();
-            form_new_cluster(&peers, &*self.connector, &files, urls, self.is_forced_once).await?;
+            let keeps_revision = is_restored && owner.is_none();
+            form_new_cluster(&peers, &files, self.advertised_urls.as_deref(), keeps_revision)
+                .await?;
         }
-        record_force_flag(&files.log, self.forces_new_cluster && !self.is_forced_once).await?;
+        record_force_flag(&files.log, self.forces_new_cluster).await?;
         if cluster_version.level < FLOOR && !files.are_unused() {
             wait_for_upgrade(&peers, &files, &self.membership.waiting).await?;
         }
@@ -432,17 +433,15 @@ impl<P: MemberFiles> Boot<P> {
         })?;
         let chosen = plan.base;
         let incarnation = chosen.map_or(0, |chosen| chosen.id);
-        if let Some(own) = own.filter(|own| chosen.is_some_and(|chosen| own.has_data_of(&chosen))) {
+        if let Some((own, chosen)) = own.zip(chosen).filter(|(own, chosen)| own.has_data_of(chosen))
+        {
             tracing::info!(
                 term = own.term,
                 index = own.index,
                 incarnation = format!("{incarnation:x}"),
                 "the cluster starts with the data of this member"
             );
-            self.files
-                .import_data(identity, members, incarnation)
-                .await
-                .map_err(BootError::Files)?;
+            self.files.import_data(identity, members, chosen).await.map_err(BootError::Files)?;
         } else {
             if own.is_some() {
                 tracing::warn!(
@@ -498,6 +497,7 @@ async fn open_files<P: MemberFiles>(
     publish_version(files.cluster_version(), peers, service);
     let files = files.open(cluster.identity).map_err(BootError::Files)?;
     cluster.record_learner(&files.log).await?;
+    complete_forced_cluster(&files.log, &files.state).await?;
     peers.removed_members().update(files.state.removed_members());
     service.set_log(files.log.clone());
     Ok(files)
@@ -517,18 +517,13 @@ fn publish_version(cluster_version: ClusterVersion, peers: &Peers, service: &Pee
 /// Forms a new cluster of this member alone. Refused if the other members still have a majority.
 async fn form_new_cluster(
     peers: &Peers,
-    connector: &dyn Connector,
     files: &OpenedFiles,
     peer_urls: Option<&[String]>,
-    is_once: bool,
+    keeps_revision: bool,
 ) -> Result<(), ForceNewClusterError> {
     let OpenedFiles { log, state, state_dir } = files;
-    if is_once {
-        // Skip the check for a flag that was left in the settings.
-        record_force_flag(log, false).await?;
-    }
-    check_others_stopped(peers, connector, log, state, peers.timeouts().election).await?;
-    force_new_cluster(log, state, peers.member_id(), peer_urls).await?;
+    check_others_stopped(peers, log, state).await?;
+    force_new_cluster(log, state, peers.member_id(), peer_urls, keeps_revision).await?;
     // The operator has chosen this member's data, and the members from which it differed are removed.
     Ok(state_dir.set_diverged(false)?)
 }

@@ -63,8 +63,8 @@ pub trait MemberFiles: Send + Sync {
     /// When the disk fails.
     fn set_restore_aside(&mut self) -> Result<PathBuf, Self::Error>;
 
-    /// Turns the imported data into this member's state, for the cluster `incarnation` with `members`. Then records
-    /// `identity` as the owner of the files, as `claim` does.
+    /// Turns the imported data into this member's state, for the cluster of `members` that starts with `chosen`, which
+    /// has the same data. Then records `identity` as the owner of the files, as `claim` does.
     ///
     /// # Errors
     /// When the data cannot be used, or the disk fails.
@@ -72,9 +72,9 @@ pub trait MemberFiles: Send + Sync {
         &mut self,
         identity: Identity,
         members: &BTreeMap<u64, MemberNode>,
-        incarnation: u64,
+        chosen: BaseSnapshot,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send {
-        let _ = (identity, members, incarnation);
+        let _ = (identity, members, chosen);
         async { unreachable!("there is no imported data") }
     }
 

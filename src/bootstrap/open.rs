@@ -261,9 +261,13 @@ impl bootstrap::MemberFiles for DiskFiles<'_> {
         &mut self,
         identity: Identity,
         members: &BTreeMap<u64, MemberNode>,
-        incarnation: u64,
+        BaseSnapshot { id: incarnation, restore, .. }: BaseSnapshot,
     ) -> Result<(), OpenError> {
-        let data_import = self.data_import.take().expect("there is data to import");
+        let mut data_import = self.data_import.take().expect("there is data to import");
+        // Members that have restored one file at different times must all skip to the same revision.
+        if let Some(restore) = restore {
+            data_import.bump_revision = restore.bump_revision.cast_signed();
+        }
         let members = members.clone();
         let staging = self.data_dir.new_staging_dir()?;
         let filled = tasks::spawn_blocking(move || {

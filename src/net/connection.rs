@@ -39,7 +39,7 @@ use super::header_timer::HeaderTimer;
 use super::listen::Protocol;
 use super::silent;
 use crate::api::etcd::gateway::Gateway;
-use crate::api::etcd::{Api, Gate};
+use crate::api::etcd::{AloneRequests, Api, Gate};
 use crate::api::http::access::{AccessControl, Transport};
 use crate::api::http::console::{self, Console, PortRules};
 use crate::api::http::{self as plain, Pages, Port, path};
@@ -118,6 +118,12 @@ impl Services {
             dynamodb: Arc::new(DynamoDbApi::new(config, member, worker)),
             builder: builder(config),
         }
+    }
+
+    /// See [`Api::set_alone_requests`].
+    pub(crate) fn with_alone_requests(mut self, requests: AloneRequests) -> Services {
+        self.api.set_alone_requests(requests);
+        self
     }
 
     /// Routes a request to gRPC or to [`Services::handle_http`].

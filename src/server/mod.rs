@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_base::config::{self, Config};
 use quorate_base::data_dir::{self, DataDir};
 use quorate_base::memory::Account;
@@ -39,7 +40,7 @@ use quorate_zookeeper_server::service::ZooKeeperService;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 
-use crate::api::etcd::METHODS;
+use crate::api::etcd::{AloneRequests, METHODS};
 use crate::api::http::Port;
 use crate::api::http::console::timeline;
 use crate::api::phase::Phase;
@@ -60,11 +61,13 @@ use crate::net::waiting::WaitingPorts;
 
 mod auth;
 mod clients;
+mod data_copy;
 mod exit;
 mod notify;
 mod options;
 mod repair;
 pub mod signals;
+mod survivor;
 mod waiting;
 
 pub use auth::AuthSetupError;
@@ -73,6 +76,7 @@ pub use exit::ExitReason;
 use options::{initial_membership, member_options, node_options};
 use repair::Repair;
 use signals::Signals;
+use survivor::Decision;
 
 /// How long a stopping member waits for client connections to close. The member waits twice: once before it starts to
 /// refuse writes, and once before it exits. Watches never end on their own, so an open watch delays a shutdown by twice
@@ -138,9 +142,7 @@ impl Server {
     /// # Errors
     /// A port is in use, or the data directory is locked, of a newer format, or belongs to another member.
     pub fn open(mut config: Config) -> Result<Server, ServerError> {
-        config.is_forced_once =
-            data_dir::take_continue_alone(&config.data_dir).map_err(OpenError::from)?;
-        config.force_new_cluster |= config.is_forced_once;
+        data_dir::discard_continue_alone(&config.data_dir);
         if !quorate_redis::has_patched_lua() {
             return Err(ServerError::UnpatchedLua);
         }
@@ -282,7 +284,8 @@ async fn serve_member(
     let stop = watch::Sender::new(false);
     let (ready, published) = oneshot::channel();
     let phase = &watch::Sender::new(Phase::Starting);
-    let threads = WorkerThreads { config, member: &member, metrics, phase };
+    let (alone_requests, alone_calls) = survivor::channel(config);
+    let threads = WorkerThreads { config, member: &member, metrics, phase, alone_requests };
     let dispatcher = threads.start(tls_acceptor, worker_threads, &stop.subscribe(), ready)?;
     let client_port = listeners.client_port();
     accept_metrics(&dispatcher, listeners.metrics, starting);
@@ -298,6 +301,7 @@ async fn serve_member(
     let closed = ClosedPorts { listeners, waiting: waiting_ports };
     let ports = ClientPorts::new(&member, dispatcher, closed, phase, is_new);
     let mut signals = signals.map_or_else(Signals::new, Ok).map_err(ServerError::Runtime)?;
+    let mut decision = None;
     let reason = tokio::select! {
         reason = ports.serve(published) => reason,
         never = waiting::explain_formation(member.node(), &api), if needs_init => match never {},
@@ -306,11 +310,17 @@ async fn serve_member(
         other = member.cluster.wait_lost_cluster() => data_lost(&member, other),
         reason = auth::until_exposed(config, &member) => reason,
         () = repair.until_replaceable(member.node()) => ExitReason::Restart,
+        decided = Box::pin(survivor::until_decided(config, &member, alone_calls)) => {
+            decision = Some(decided);
+            ExitReason::Restart
+        }
         signal = signals.first() => ExitReason::Signal(signal),
         reason = failure(&mut failed) => exit_at_once(&reason),
     };
-    shut_down(&member, &stop, leader_transfer_timeout(config)).await;
-    Ok(reason)
+    shut_down(&member, &stop, config, decision).await;
+    // A restart would forget a signal that has arrived meanwhile.
+    let signal = signals.first().now_or_never().filter(|_| matches!(reason, ExitReason::Restart));
+    Ok(signal.map_or(reason, ExitReason::Signal))
 }
 
 /// Collects what is needed to start the member that has `files`.
@@ -337,7 +347,6 @@ fn boot(
         front_ends: options::front_ends(config, workers),
         node_options: node_options(config),
         forces_new_cluster: config.force_new_cluster,
-        is_forced_once: config.is_forced_once,
         advertised_urls: options::advertised_urls(config),
         repairs_itself: config.self_repair,
         on_fatal,
@@ -355,11 +364,21 @@ fn fatal_errors() -> (impl Fn(&str) + Send + Sync, watch::Receiver<Option<String
 }
 
 /// Completes the writes in progress, and stops the member. Slow reads may be cut off; see [`CONNECTIONS_PAUSE`].
-async fn shut_down(member: &Member, stop: &watch::Sender<bool>, transfer_timeout: Duration) {
+async fn shut_down(
+    member: &Member,
+    stop: &watch::Sender<bool>,
+    config: &Config,
+    decision: Option<Decision>,
+) {
     stop.send_replace(true);
     // Wait before refusing writes: clients may have sent some before they noticed the shutdown.
     connections_ended(stop).await;
-    member.stop(transfer_timeout).await;
+    member.stop(leader_transfer_timeout(config)).await;
+    if let Some(decision) = decision {
+        Box::pin(decision.carry_out(config, member)).await;
+        // The operator waits for this response.
+        drop(tokio::time::timeout(config.election_timeout, stop.closed()).await);
+    }
     connections_ended(stop).await;
     member.audit.close().await;
 }
@@ -419,6 +438,7 @@ struct WorkerThreads<'a> {
     member: &'a Arc<Member>,
     metrics: &'a Arc<Metrics>,
     phase: &'a watch::Sender<Phase>,
+    alone_requests: AloneRequests,
 }
 
 impl WorkerThreads<'_> {
@@ -458,7 +478,8 @@ impl WorkerThreads<'_> {
                 self.metrics,
                 &worker_thread.worker,
                 &registry,
-            );
+            )
+            .with_alone_requests(self.alone_requests.clone());
             let member = Arc::clone(self.member);
             let account = Arc::clone(&account);
             let stopped = stopped.clone();

@@ -62,7 +62,7 @@ impl<'c> Repair<'c> {
 
     fn is_on(&self) -> bool {
         // `--force-new-cluster` declares that no other member can help.
-        self.config.self_repair && (!self.config.force_new_cluster || self.config.is_forced_once)
+        self.config.self_repair && !self.config.force_new_cluster
     }
 
     /// Sets the files aside and requests a restart, if that removes the cause of `error`.
@@ -85,12 +85,6 @@ impl<'c> Repair<'c> {
                 BootError::Added => {
                     tracing::info!("{error}; restarting to join it");
                     Ok(ExitReason::Restart)
-                }
-                BootError::Force(_) if self.config.is_forced_once => {
-                    tracing::error!(
-                        "`quoratectl member continue-alone` is refused; the next start is an ordinary one"
-                    );
-                    Err(error)
                 }
                 error => Err(error),
             };
@@ -126,10 +120,7 @@ impl<'c> Repair<'c> {
         &self,
         data_dir: DataDir,
     ) -> Result<Option<DataDir>, BootError<OpenError>> {
-        if self.config.force_new_cluster
-            || !self.may_replace_diverged()
-            || !Box::pin(self.cluster.has_majority()).await
-        {
+        if !self.may_replace_diverged() || !Box::pin(self.cluster.has_majority()).await {
             return Ok(Some(data_dir));
         }
         // Release the lock.
@@ -148,7 +139,7 @@ impl<'c> Repair<'c> {
         let owners = match (error, self.owner) {
             // This needs no self-repair, because the member has acknowledged nothing, and keeps its id.
             (BootError::Superseded, _) => return true,
-            _ if !self.is_on() || self.config.force_new_cluster => return false,
+            _ if !self.is_on() => return false,
             (BootError::Files(error), _) if error.is_damage() => {
                 tracing::error!(%error, "the data is damaged; self-repair replaces this member");
                 notify::status(

@@ -38,8 +38,8 @@ use files::{create_synced, create_unsynced, lock, replace_file, sync, writable_a
 use names::{APPLIED, CURRENT, DISCOVERED, IDENTITY, MEMBER, REPLAYING, STATE, STATE_PREFIX, WAL};
 pub use placeholder::etcd_database;
 pub use self_repair::{
-    has_diverged, has_diverged_copy, lock_damaged, set_aside, set_restore_aside,
-    take_continue_alone,
+    discard_continue_alone, has_diverged, has_diverged_copy, lock_damaged, old_name, set_aside,
+    set_restore_aside,
 };
 
 use quorate_state::level::{self, ClusterVersion, Level, UnsupportedLevel};

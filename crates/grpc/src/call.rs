@@ -34,6 +34,8 @@ pub struct Call {
     version: Option<HeaderValue>,
     /// Whether the call has to fail if the member has no leader.
     pub needs_leader: bool,
+    /// Whether the call has an `Origin`, which browsers send with every POST.
+    pub is_from_page: bool,
     /// From `grpc-timeout`.
     pub deadline: Option<Instant>,
     /// The client's credentials.
@@ -93,6 +95,7 @@ impl Call {
             content_type: None,
             version: None,
             needs_leader: false,
+            is_from_page: false,
             deadline: None,
             credentials: Credentials::default(),
             request_id: None,
@@ -120,6 +123,7 @@ impl Call {
                 "quorate-request-id" => {
                     call.request_id.get_or_insert_with(|| Box::new(value.clone()));
                 }
+                "origin" => call.is_from_page = true,
                 "authorization" => _ = authorization.get_or_insert(value),
                 // As in etcd, only the first value of this header is used.
                 "hasleader" if !leader_asked => {

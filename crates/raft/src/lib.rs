@@ -81,7 +81,8 @@ pub use membership::empty_disk::{InitialData, bootstrap_plan};
 pub use membership::fault_tolerance::{FaultTolerance, MemberHealth};
 pub use membership::floor::wait_for_upgraded_majority;
 pub use membership::force_new_cluster::{
-    ForceNewClusterError, check_others_stopped, force_new_cluster, record_force_flag,
+    ActiveMember, ForceNewClusterError, check_others_stopped, complete_forced_cluster,
+    force_new_cluster, record_force_flag,
 };
 pub use membership::join::{
     FoundCluster, MemberNotAdded, find_added, find_cluster, find_members, request_peer_urls,

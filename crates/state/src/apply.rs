@@ -155,8 +155,9 @@ impl State {
         let is_changed = changes.count > 0;
         // A copy repeats many revisions of its source in one command.
         let is_copied = matches!(command.body, Some(Body::Copy(_)));
+        let may_jump = is_copied || matches!(command.body, Some(Body::SkipRevisions(_)));
         let raised = i64::from(is_changed);
-        assert!(is_copied || self.revision == before + raised, "a change makes one revision");
+        assert!(may_jump || self.revision == before + raised, "a change makes one revision");
         assert!(outcome.is_ok() || !is_changed, "a refused command changes nothing");
         if is_changed && !is_copied && self.time_of_day_ms != 0 {
             let new = NewRevision {

@@ -37,10 +37,11 @@ impl State {
     }
 
     /// The cluster version that results from applying `raise`. The command has no effect if the cluster has already
-    /// reached the requested level, or if a downgrade is in progress.
+    /// reached the requested level, or if a downgrade is in progress that it does not cancel.
     pub fn version_after_raise(&self, raise: &RaiseLevel) -> ClusterVersion {
         let ClusterVersion { level, incarnation } = self.cluster_version();
-        let rises = Level(raise.level) > level && self.downgrade_target().is_none();
+        let is_held = self.downgrade_target().is_some() && !raise.cancels_hold;
+        let rises = Level(raise.level) > level && !is_held;
         let is_first = rises && incarnation == 0;
         ClusterVersion {
             level: if rises { Level(raise.level) } else { level },
@@ -53,6 +54,10 @@ impl State {
         raise: &RaiseLevel,
         pending: &mut PendingWrites,
     ) -> Response {
+        if raise.cancels_hold && self.downgrade_target().is_some() {
+            self.cluster.held_for.clear();
+            self.store_cluster(pending);
+        }
         let after = self.version_after_raise(raise);
         if after != self.cluster_version() {
             let is_formed = self.level() == Level(0);

@@ -55,6 +55,7 @@ impl Api {
             | Body::QueueCall(_)
             | Body::Retention(_)
             | Body::Compact(_)
+            | Body::SkipRevisions(_)
             | Body::LeaseGrant(_)
             | Body::LeaseRenew(_)
             | Body::LeaseRevoke(_)
@@ -125,7 +126,7 @@ pub fn properties(command: &Body) -> CommandProperties {
             let changes_data = !quorate_dynamodb::Command::is_upkeep(command);
             CommandProperties { changes_data, ..plain }
         }
-        Body::Logout(_) => CommandProperties { level: V0_9, ..plain },
+        Body::Logout(_) | Body::SkipRevisions(_) => CommandProperties { level: V0_9, ..plain },
         Body::Retention(it) if matches!(it.change, Some(Change::Summarize(_))) => {
             CommandProperties { level: V0_9, ..changing }
         }
@@ -174,6 +175,7 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         | Body::LeaseRenew(_)
         | Body::LeaseExpire(_)
         | Body::RaiseLevel(_)
+        | Body::SkipRevisions(_)
         // Permissions are checked separately for each Redis command (see `auth/redis.rs`), and for each table of a
         // DynamoDB command.
         | Body::Redis(_)
@@ -210,6 +212,7 @@ pub(crate) fn cost<'c>(kv: &mut KvEstimate<'_, 'c>, command: &'c Body) -> u64 {
         Body::Zookeeper(encoded) => state.zookeeper_cost(encoded),
         Body::Dynamodb(encoded) => state.dynamodb_cost(encoded),
         Body::Compact(_)
+        | Body::SkipRevisions(_)
         | Body::QueueCall(_)
         | Body::Retention(_)
         | Body::PublishMember(_)
@@ -254,6 +257,7 @@ pub(crate) fn execute(
         Some(Body::Copy(request)) => state.change_copy(request, pending, changes),
         Some(Body::Retention(change)) => state.change_retention(change, pending),
         Some(Body::Compact(request)) => state.apply_compact(request, pending),
+        Some(Body::SkipRevisions(skip)) => state.skip_revisions(skip.revision, pending, changes),
         Some(Body::PublishMember(member)) => Ok(state.publish_member(member, pending)),
         Some(Body::LeaseGrant(request)) => {
             state.grant_lease(request, pending).map(Response::LeaseGrant)

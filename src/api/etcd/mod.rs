@@ -42,6 +42,7 @@ mod serve;
 mod watch;
 
 pub use methods::METHODS;
+pub(crate) use operate::{AloneRequest, AloneRequests};
 pub use remedies::REMEDIES;
 pub(crate) use restricted::Gate;
 
@@ -61,6 +62,8 @@ pub struct Api {
     memory: Consumer,
     /// `None` if the member was ready when the connection was opened.
     gate: Option<Arc<Gate>>,
+    /// `None` if no server can restart the member.
+    alone_requests: Option<Arc<AloneRequests>>,
 }
 
 impl Api {
@@ -80,7 +83,13 @@ impl Api {
             message_bytes_max,
             memory,
             gate: None,
+            alone_requests: None,
         }
+    }
+
+    /// Lets the API pass calls of ContinueAlone on to the server.
+    pub(crate) fn set_alone_requests(&mut self, requests: AloneRequests) {
+        self.alone_requests = Some(Arc::new(requests));
     }
 
     /// A copy of the API for a connection from `address`, which charges its calls to `memory`.

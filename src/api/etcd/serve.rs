@@ -233,6 +233,9 @@ impl Api {
             return self.handle_stream(call, method, message).await.map(Reply::Stream);
         }
         let response = match &call.request_id {
+            _ if method == Method::ContinueAlone => {
+                Box::pin(self.continue_alone(call, message)).await?
+            }
             None => self.handle_unary(method, message, memory).await?,
             Some(id) => Box::pin(self.handle_once(id.as_bytes(), method, message, memory)).await?,
         };

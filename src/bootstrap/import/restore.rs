@@ -40,6 +40,9 @@ struct RestoreOptions {
     /// Missing for a copy, which keeps its revisions.
     #[serde(default)]
     bump_revision: i64,
+    /// Whether the amount was derived from the clock, so that another member's amount is as good.
+    #[serde(default)]
+    bump_follows_clock: bool,
     mark_compacted: bool,
     #[serde(default)]
     copy: bool,
@@ -105,6 +108,11 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
     }
     let last_write_ms = options.last_write_ms;
+    let bump = if options.bump_follows_clock {
+        "clock".to_owned()
+    } else {
+        options.bump_revision.to_string()
+    };
     let RestoreOptions { bump_revision, mark_compacted, copy, sha256, position, history, .. } =
         options;
     let file = dir.join(if position.is_some() { STATE } else { DATABASE });
@@ -117,7 +125,7 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
     };
     let cluster_id = membership.identity.cluster_id;
     let kind = if copy { " copy" } else { "" };
-    let all = format!("{sha256} {cluster_id} {bump_revision} {mark_compacted}{kind}");
+    let all = format!("{sha256} {cluster_id} {bump} {mark_compacted}{kind}");
     let hash = Sha256::digest(all.as_bytes());
     let hash = u32::from_be_bytes(*hash.first_chunk().expect("it is longer"));
     // The lower half of an incarnation names the cluster's history in backups, and the upper half names its parent.

@@ -128,6 +128,7 @@ impl Model {
             | Body::Rollback(_)
             | Body::Import(_)
             | Body::Copy(_)
+            | Body::SkipRevisions(_)
             | Body::QueueCall(_)
             | Body::Retention(_)
             | Body::Alarm(_)

@@ -60,7 +60,11 @@ async fn requests_and_watches_leave_a_member_without_a_majority() {
 
         let revision = connect(&endpoints).await.put("k", "v").await.unwrap();
         assert_eq!(client.get("k").await.unwrap().unwrap().mod_revision, revision);
-        assert_eq!(soon(watch.next()).await.unwrap().revision, revision);
+        // Unlike etcd, the forced member has skipped ahead, which only a watch that has moved to it can learn.
+        match soon(watch.next()).await {
+            Err(Error::Compacted { revision: skipped_to }) => assert_eq!(skipped_to + 1, revision),
+            event => assert_eq!(event.unwrap().revision, revision),
+        }
 
         // With no other endpoint to fail over to, the client does not even send the write.
         let alone = builder(&endpoints[..1]).timeout(Duration::from_millis(500)).build().unwrap();

@@ -6,16 +6,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_state::level::{FLOOR, LATEST, Level};
 use support::client::http_get;
 use support::cluster::Cluster;
-use support::ctl::ctl;
+use support::ctl::{ctl, try_ctl};
 use support::fixtures::{lock_addresses, pack, unpack};
-use support::program::{output, quoratectl};
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use tempfile::TempDir;
 
@@ -139,14 +137,20 @@ async fn first_member_waits_for_a_second_and_the_third_may_be_dead() {
 async fn last_directory_opens_without_a_majority() {
     let _lock = lock_addresses().await;
     let machines = Machines::with_old_data();
-    let forced = Server::launch(machines.launch(0, &["--force-new-cluster"]));
-    assert_serve(&mut Cluster { members: vec![forced] }, &contents()).await;
+    let mut member = machines.start(0);
+    member.until_line(WAITS, TIMEOUT).await;
+    let refusal = try_ctl(member.endpoint(), "--command-timeout=1s member continue-alone --yes");
+    assert!(refusal.unwrap_err().contains("--force-new-cluster"));
+    member.kill().await;
 
-    let mut continue_alone = Command::new(quoratectl());
-    output(
-        continue_alone.args(["member", "continue-alone", "--data-dir"]).arg(machines.data_dir(1)),
-    );
-    assert_serve(&mut Cluster { members: vec![machines.start(1)] }, &contents()).await;
+    let mut member = Server::launch(machines.launch(0, &["--force-new-cluster"]));
+    member.until_ready().await;
+    assert_eq!(level_of(&member), LATEST, "the downgrade is canceled");
+    // The past is compacted, and everything after it is unchanged.
+    let mut clients = Clients::new(&member).await;
+    clients.past_read = "get app/config";
+    let present = |text: &str| text.split_once("user get ann").unwrap().1.to_owned();
+    assert_eq!(present(&clients.describe().await), present(&contents()));
 }
 
 /// Needs the program of a release below the floor in `QUORATE_OLD_SERVER`. Run it when the floor moves.

@@ -6,5 +6,6 @@ mod crash;
 mod failpoints;
 mod first_start;
 mod forged;
+mod lost_majority;
 mod power_loss;
 mod restored_disks;

@@ -1,15 +1,13 @@
-//! The commands that run on a member's machine, and find its settings: `member reset`, `member continue-alone` and
-//! `backup restore`.
+//! The commands that run on a member's machine, and find its settings: `member reset` and `backup restore`.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::cluster::Cluster;
 use support::ctl::{ctl, stdout};
 use support::program::quoratectl;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
@@ -125,28 +123,6 @@ fn abandoned_restore_is_not_put_in_place() {
     }
 }
 
-/// Regression: a request survived a failed start, and discarded later writes after a power failure.
-#[tokio::test]
-async fn request_to_continue_alone_does_not_wait_for_a_later_start() {
-    let all = [MemberAddresses::free("a")];
-    let machine = Machine::new("");
-    let mut server = machine.launch(&all[0], &all, &[]);
-    server.until_ready().await;
-    server.kill().await;
-    let request = machine.path("data/member/CONTINUE_ALONE");
-
-    machine.json("member continue-alone");
-    let mut failing =
-        machine.launch(&all[0], &all, &["--auth-token=jwt,priv-key=missing,sign-method=RS256"]);
-    assert!(!failing.until_exit(DEADLINE).await.success());
-    assert!(!request.exists());
-
-    machine.json("member continue-alone");
-    backdate(&request);
-    server.restart();
-    server.until_line("is ignored, because it was run over an hour ago", DEADLINE).await;
-}
-
 #[tokio::test]
 #[ignore = "slow"]
 async fn prepared_restore_replaces_the_data_only_at_a_reset() {
@@ -161,7 +137,6 @@ async fn prepared_restore_replaces_the_data_only_at_a_reset() {
     assert_eq!(machine.json("backup verify backup")["keys"], 1);
     assert_eq!(machine.json("backup restore backup --prepare")["prepared"], true);
     machine.assert_fails("member reset", "is running");
-    machine.assert_fails("member continue-alone", "is running");
     server.kill().await;
 
     // No failure leaves the earlier restore to be mistaken for the new one.
@@ -298,9 +273,7 @@ fn reset_reads_the_settings_that_the_member_gets() {
 fn settings_with_which_no_member_starts_do_not_prevent_a_rescue() {
     let settings = "ETCD_QUORATE_MEMBERS=a.invalid,,b c\nETCD_QUORATE_TLS_DIR=/missing\n\
                     ETCD_QUORATE_ZOOKEEPER_CONFIG=/missing\nETCD_ELECTION_TIMEOUT=soon";
-    for line in ["member reset", "member continue-alone"] {
-        assert_eq!(Machine::with_data(settings).json(line)["changed"], true, "{line}");
-    }
+    assert_eq!(Machine::with_data(settings).json("member reset")["changed"], true);
 }
 
 #[test]
@@ -403,7 +376,6 @@ fn symbolic_links_in_the_data_directory_are_not_followed() {
         ("data/member/LOCK", "member reset"),
         ("data/restore.new", "member reset"),
         ("data/restore.new", "backup restore backup --prepare"),
-        ("data/member/CONTINUE_ALONE", "member continue-alone"),
     ] {
         let machine = Machine::with_data("");
         machine.write("other/restore/restore.json", "");
@@ -411,28 +383,6 @@ fn symbolic_links_in_the_data_directory_are_not_followed() {
         symlink(machine.path("other"), machine.path(link)).unwrap();
         machine.assert_fails(line, link);
         assert_eq!(machine.names("other"), ["restore"]);
-    }
-}
-
-#[test]
-fn continue_alone_keeps_one_copy_for_the_owner() {
-    Machine::new("").assert_fails("member continue-alone", "no data");
-    let machine = Machine::with_data("");
-    machine.write("data/old-incomplete/member/IDENTITY", "");
-    for dir in ["data", "data/member"] {
-        // Only root can do this.
-        chown(machine.path(dir), Some(12345), Some(12345)).ok();
-    }
-    let result = machine.json("member continue-alone");
-    assert_eq!(machine.json("member continue-alone")["changed"], false);
-    assert_eq!(machine.names("data"), ["member", "old"]);
-    let copy = first_path(&result["copies"]);
-    assert_eq!(fs::read(copy.join("member/IDENTITY")).unwrap(), b"log outside\n");
-    assert!(!copy.join("member/CONTINUE_ALONE").exists());
-    assert!(machine.path("log").join(copy.file_name().unwrap()).join("wal/1.wal").exists());
-    let owner = |path: &Path| path.metadata().unwrap().uid();
-    for path in [copy, &copy.join("member/IDENTITY"), &machine.path("data/member/CONTINUE_ALONE")] {
-        assert_eq!(owner(path), owner(&machine.path("data")), "{}", path.display());
     }
 }
 
@@ -450,24 +400,6 @@ fn doubtful_certificates_cause_warnings() {
         let text = String::from_utf8(output.stderr).unwrap();
         assert!(warning.map_or(text.is_empty(), |it| text.contains(it)), "{line}: {text}");
     }
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn survivor_continues_alone_once() {
-    let mut cluster = Cluster::start(&program_under_test(), 2);
-    ctl(cluster.members[0].endpoint(), "put k saved");
-    for member in &mut cluster.members {
-        member.kill().await;
-    }
-    let survivor = &mut cluster.members[0];
-    let data_dir = survivor.launched().data_dir.clone();
-    Machine::new("").json(&format!("member continue-alone --data-dir={}", data_dir.display()));
-    survivor.restart();
-    survivor.until_ready().await;
-    assert_eq!(value(survivor), "saved");
-    assert_eq!(ctl(survivor.endpoint(), "member list").lines().count(), 1);
-    assert!(!data_dir.join("member/CONTINUE_ALONE").exists());
 }
 
 #[tokio::test]

@@ -156,8 +156,6 @@ pub struct Config {
     pub max_learners: usize,
     /// `--force-new-cluster`: whether to continue as a cluster of one member with the existing data.
     pub force_new_cluster: bool,
-    /// Whether that was asked for by `quoratectl member continue-alone`, and so applies only to this start.
-    pub is_forced_once: bool,
     /// `--quorate-skip-entry`: which commands of a log entry are skipped, because applying them crashes members.
     pub skip_entry: Option<SkipEntry>,
     /// `--snapshot-count`: the number of log entries between snapshots, never 0.
@@ -399,7 +397,6 @@ impl Config {
             creates_watch_rule: values.bool("quorate-initial-watch-rule"),
             max_learners: usize::try_from(values.int("max-learners")).unwrap_or(0),
             force_new_cluster: values.bool("force-new-cluster"),
-            is_forced_once: false,
             skip_entry: SkipEntry::parse(&values.text("quorate-skip-entry"))?,
             // As in etcd, if 0 makes no sense for a flag, it selects the flag's default.
             snapshot_count: nonzero(values.uint("snapshot-count"), SNAPSHOT_COUNT_DEFAULT),

@@ -2,7 +2,7 @@
 //! them from here. They are part of the format, so none may change.
 //!
 //! ```text
-//! <data-dir>/member/LOCK, IDENTITY, DISCOVERED, INIT, CONTINUE_ALONE, DIVERGED, REPLAYING, APPLIED
+//! <data-dir>/member/LOCK, IDENTITY, DISCOVERED, INIT, DIVERGED, REPLAYING, APPLIED
 //!                   snap/db
 //!                   wal/
 //!                   state/CURRENT, state-<n>/
@@ -31,7 +31,7 @@ pub const DISCOVERED: &str = "DISCOVERED";
 /// An empty file from `quoratectl member init`. It allows a member with self-repair to form a cluster.
 pub const INIT: &str = "INIT";
 
-/// An empty file from `quoratectl member continue-alone`. It forces a new cluster at the next start.
+/// An empty file that made the next start of release 0.8.0 force a new cluster. A member deletes it.
 pub const CONTINUE_ALONE: &str = "CONTINUE_ALONE";
 
 /// Shows that the data differs from that of the majority. It is empty, so that it can be created on a full disk.
@@ -95,7 +95,7 @@ pub const ETCD_GUARD: &str = "quorate.wal";
 /// Precedes the time in the name of a directory with files that self-repair has set aside.
 pub const DAMAGED_PREFIX: &str = "damaged-";
 
-/// The same for files that `quoratectl` has set aside or copied, and for a restore that a member has refused.
+/// The same for files that were set aside or copied for the operator, and for a restore that a member has refused.
 pub const OLD_PREFIX: &str = "old-";
 
 /// Such a copy until it is complete.

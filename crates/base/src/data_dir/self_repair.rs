@@ -1,5 +1,5 @@
-//! What repairs keep in the data directory: the permissions to form a cluster and to continue alone, the mark of a
-//! divergence, and the files that were set aside.
+//! What repairs keep in the data directory: the permission to form a cluster, the mark of a divergence, and the
+//! files that were set aside.
 //!
 //! ```text
 //! <data-dir>/damaged-<time>/member/          damaged or diverged files, which are never deleted
@@ -8,19 +8,16 @@
 //! ```
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use quorate_tasks::clock;
+use time::OffsetDateTime;
 
 use super::files::{create_synced, lock, sync};
 use super::names::{
     CONTINUE_ALONE, DAMAGED_PREFIX, DIVERGED, IDENTITY, INIT, MEMBER, OLD_PREFIX, RESTORE, WAL,
 };
 use super::{DataDir, DataDirError, at, log_entries};
-
-/// The cluster may have recovered since an older request.
-const CONTINUE_ALONE_LIFETIME: Duration = Duration::from_secs(3600);
 
 impl DataDir {
     /// Whether the operator has allowed this member to form a cluster.
@@ -58,30 +55,24 @@ impl DataDir {
     }
 }
 
-/// Uses up a request of `quoratectl member continue-alone`, and returns whether there was one that has not expired. Call
-/// this before anything else can fail: a request that outlived its start could take effect during some later outage, and
-/// discard all writes since.
-pub fn take_continue_alone(data_dir: &Path) -> Result<bool, DataDirError> {
-    let member = data_dir.join(MEMBER);
-    let path = member.join(CONTINUE_ALONE);
-    let Ok(requested_at) = path.metadata().and_then(|file| file.modified()) else {
-        return Ok(false);
-    };
-    fs::remove_file(&path).map_err(at(&path))?;
-    sync(&member)?;
-    let now = UNIX_EPOCH + Duration::from_millis(clock::unix_ms());
-    // After a power failure, the clock may be far behind.
-    let age = now.duration_since(requested_at).unwrap_or_else(|ahead| ahead.duration());
-    if age > CONTINUE_ALONE_LIFETIME {
+/// Deletes a request that `quoratectl` 0.8.0 has left, so that it does not act after a rollback either.
+pub fn discard_continue_alone(data_dir: &Path) {
+    if fs::remove_file(data_dir.join(MEMBER).join(CONTINUE_ALONE)).is_ok() {
         tracing::warn!(
-            "`quoratectl member continue-alone` is ignored, because it was run over an hour ago"
+            "a request to continue alone from quoratectl 0.8.0 is ignored. If the majority is lost, run the current \
+             `quoratectl member continue-alone` while this member runs"
         );
-        return Ok(false);
     }
-    tracing::warn!(
-        "`quoratectl member continue-alone` applies to this start only; if the start fails, repeat it"
-    );
-    Ok(true)
+}
+
+/// A new name for a directory with old data, such as `old-20261218T170000.123Z`.
+pub fn old_name() -> String {
+    let nanoseconds = i128::from(clock::unix_ms()) * 1_000_000;
+    let now = OffsetDateTime::from_unix_timestamp_nanos(nanoseconds)
+        .unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let date = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
+    let (hour, minute, second, millis) = now.to_hms_milli();
+    format!("{OLD_PREFIX}{date}T{hour:02}{minute:02}{second:02}.{millis:03}Z")
 }
 
 /// Like [`DataDir::has_diverged`], for a directory that may be locked.

@@ -6,7 +6,7 @@
 //! - [`verify`]: `backup verify`, a restore into a scratch directory
 //! - [`target`]: the data directory during a restore, and after a failure
 //! - [`members`]: the members that a backup records
-//! - [`machine`]: `member reset`, `member continue-alone`, and the settings of this machine's member
+//! - [`machine`]: `member reset`, and the settings of this machine's member
 
 pub(crate) mod backup;
 pub(crate) mod destination;

@@ -230,6 +230,19 @@ impl AccessControl {
         password: &str,
     ) -> Result<Caller, Error> {
         self.reads.barrier(client.worker()).await?;
+        self.log_in_locally(client, name, password).await
+    }
+
+    /// Like [`AccessControl::log_in`], but by this member's state, which may be stale.
+    ///
+    /// # Errors
+    /// See [`AccessControl::authenticate`].
+    pub async fn log_in_locally(
+        &self,
+        client: &Client,
+        name: &str,
+        password: &str,
+    ) -> Result<Caller, Error> {
         let user = self.check_password(client, name, password).await?;
         let credential = Credential::Password(user.fingerprint);
         Ok(Caller::User { name: name.into(), credential })

@@ -91,6 +91,7 @@ impl Write {
             Body::LeaseRenew(_)
             | Body::LeaseExpire(_)
             | Body::Logout(_)
+            | Body::SkipRevisions(_)
             | Body::QueueCall(_)
             | Body::PublishMember(_)
             | Body::RaiseLevel(_) => return None,

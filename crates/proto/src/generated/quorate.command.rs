@@ -97,7 +97,7 @@ pub struct Command {
     pub request: ::prost::bytes::Bytes,
     #[prost(
         oneof = "command::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36, 37"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -162,6 +162,9 @@ pub mod command {
         /// From level 8 on: ends a token of the command's user.
         #[prost(message, tag = "36")]
         Logout(super::TokenId),
+        /// From level 8 on.
+        #[prost(message, tag = "37")]
+        SkipRevisions(super::SkipRevisions),
     }
 }
 /// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
@@ -487,6 +490,16 @@ pub struct RaiseLevel {
     /// If the level rises from 0 to at least 7: creates a retention rule for all keys that keeps no history.
     #[prost(bool, tag = "4")]
     pub creates_watch_rule: bool,
+    /// Only in entries of level 8 or above: cancels HoldLevel first.
+    #[prost(bool, tag = "5")]
+    pub cancels_hold: bool,
+}
+/// Raises the revision above those of writes that may have been lost, and compacts all older ones.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkipRevisions {
+    /// The new revision, unless the store has reached it already.
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
 }
 /// Holds the feature level, so that a new release can be tried and reverted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

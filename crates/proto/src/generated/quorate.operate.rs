@@ -573,6 +573,60 @@ pub struct GuardedChangeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ContinueAloneRequest {
+    /// A login, which the member checks against its own data, because Authenticate needs a leader.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    /// From an earlier response. The call fails with ABORTED if that no longer holds. If it is missing, nothing is changed.
+    #[prost(message, optional, tag = "3")]
+    pub confirmed: ::core::option::Option<Survivor>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ContinueAloneResponse {
+    /// The member before the change.
+    #[prost(message, optional, tag = "1")]
+    pub survivor: ::core::option::Option<Survivor>,
+    #[prost(string, tag = "2")]
+    pub data_dir: ::prost::alloc::string::String,
+    /// After a change: the directories with a copy of the member's files from before it.
+    #[prost(string, repeated, tag = "3")]
+    pub copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A member without a majority.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Survivor {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The last entry that it keeps, and the last one that it knows to be committed.
+    #[prost(uint64, tag = "3")]
+    pub last_index: u64,
+    #[prost(uint64, tag = "4")]
+    pub committed_index: u64,
+    /// Empty if it is the only voter already.
+    #[prost(message, repeated, tag = "5")]
+    pub others: ::prost::alloc::vec::Vec<survivor::Other>,
+}
+/// Nested message and enum types in `Survivor`.
+pub mod survivor {
+    /// A member that it would remove.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Other {
+        #[prost(uint64, tag = "1")]
+        pub id: u64,
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, repeated, tag = "3")]
+        pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// Why the survivor does not reach it; empty if it responds.
+        #[prost(string, tag = "4")]
+        pub error: ::prost::alloc::string::String,
+    }
+}
 /// Identifies a committed log entry, and with it the history that leads to the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogCursor {
@@ -2462,6 +2516,33 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("quorate.operate.Membership", "Change"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Makes this member a cluster of one after the majority was lost, and restarts it. Fails with FAILED_PRECONDITION while
+        /// a member has a leader, or another one has newer entries. Requires the role `root`. Without authentication, it requires
+        /// the client certificate of `root` if the member checks certificates.
+        pub async fn continue_alone(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ContinueAloneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ContinueAloneResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Membership/ContinueAlone",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Membership", "ContinueAlone"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2512,6 +2593,16 @@ pub mod membership_server {
             request: tonic::Request<super::GuardedChangeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GuardedChangeResponse>,
+            tonic::Status,
+        >;
+        /// Makes this member a cluster of one after the majority was lost, and restarts it. Fails with FAILED_PRECONDITION while
+        /// a member has a leader, or another one has newer entries. Requires the role `root`. Without authentication, it requires
+        /// the client certificate of `root` if the member checks certificates.
+        async fn continue_alone(
+            &self,
+            request: tonic::Request<super::ContinueAloneRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ContinueAloneResponse>,
             tonic::Status,
         >;
     }
@@ -2800,6 +2891,51 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Membership/ContinueAlone" => {
+                    #[allow(non_camel_case_types)]
+                    struct ContinueAloneSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ContinueAloneRequest>
+                    for ContinueAloneSvc<T> {
+                        type Response = super::ContinueAloneResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ContinueAloneRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::continue_alone(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ContinueAloneSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -433,6 +433,9 @@ pub struct RejoinReply {
     /// Set if the receiver leads: the last entry that the sender has acknowledged to it.
     #[prost(message, optional, tag = "3")]
     pub acknowledged: ::core::option::Option<LogId>,
+    /// The last entry in the receiver's log.
+    #[prost(message, optional, tag = "4")]
+    pub last: ::core::option::Option<LogId>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}

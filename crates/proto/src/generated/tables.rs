@@ -742,6 +742,29 @@ static QUORATE_OPERATE_GUARDEDCHANGEREQUEST: Message = Message { name: "quorate.
 static QUORATE_OPERATE_GUARDEDCHANGERESPONSE: Message = Message { name: "quorate.operate.GuardedChangeResponse", fields: &[
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
 ] };
+static QUORATE_OPERATE_CONTINUEALONEREQUEST: Message = Message { name: "quorate.operate.ContinueAloneRequest", fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "password", json_name: "password", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "confirmed", json_name: "confirmed", kind: Kind::Message(&QUORATE_OPERATE_SURVIVOR), is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_CONTINUEALONERESPONSE: Message = Message { name: "quorate.operate.ContinueAloneResponse", fields: &[
+    Field { number: 1, name: "survivor", json_name: "survivor", kind: Kind::Message(&QUORATE_OPERATE_SURVIVOR), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "data_dir", json_name: "dataDir", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "copies", json_name: "copies", kind: Kind::String, is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_SURVIVOR_OTHER: Message = Message { name: "quorate.operate.Survivor.Other", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "peer_urls", json_name: "peerUrls", kind: Kind::String, is_repeated: true, oneof: "" },
+    Field { number: 4, name: "error", json_name: "error", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_SURVIVOR: Message = Message { name: "quorate.operate.Survivor", fields: &[
+    Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "last_index", json_name: "lastIndex", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "committed_index", json_name: "committedIndex", kind: Kind::Uint64, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "others", json_name: "others", kind: Kind::Message(&QUORATE_OPERATE_SURVIVOR_OTHER), is_repeated: true, oneof: "" },
+] };
 static QUORATE_OPERATE_LOGCURSOR: Message = Message { name: "quorate.operate.LogCursor", fields: &[
     Field { number: 1, name: "incarnation", json_name: "incarnation", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "index", json_name: "index", kind: Kind::Uint64, is_repeated: false, oneof: "" },
@@ -939,6 +962,7 @@ impl Described for crate::etcdserverpb::TxnRequest { const TABLE: Option<&'stati
 impl Described for crate::etcdserverpb::WatchRequest { const TABLE: Option<&'static Message> = Some(&ETCDSERVERPB_WATCHREQUEST); }
 impl Described for crate::quorate::operate::AddReplicaRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_ADDREPLICAREQUEST); }
 impl Described for crate::quorate::operate::CallTablesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CALLTABLESREQUEST); }
+impl Described for crate::quorate::operate::ContinueAloneRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CONTINUEALONEREQUEST); }
 impl Described for crate::quorate::operate::CopyChange { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_COPYCHANGE); }
 impl Described for crate::quorate::operate::CopyStatusRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_COPYSTATUSREQUEST); }
 impl Described for crate::quorate::operate::CreateAccessKeyRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_CREATEACCESSKEYREQUEST); }

@@ -14,6 +14,7 @@
 //! - `fault_tolerance`: how many more members may fail
 //! - `majority`: logs that the majority is lost
 //! - `force_new_cluster`: turns one member into a cluster of its own after the majority was lost
+//! - `survivor`: the same for a member that is running
 
 mod append_rate;
 mod changes;
@@ -28,6 +29,7 @@ mod plan;
 mod removal_check;
 pub(super) mod restore;
 pub(super) mod self_repair;
+mod survivor;
 pub(super) mod waiting;
 
 use std::collections::BTreeMap;

@@ -236,7 +236,13 @@ impl LevelRaiser {
         let creates_watch_rule =
             self.node.engine.options.creates_watch_rule && self.is_new_cluster().await;
         let incarnation = fastrand::u64(1..);
-        let raise = RaiseLevel { level: level.0, release, incarnation, creates_watch_rule };
+        let raise = RaiseLevel {
+            level: level.0,
+            release,
+            incarnation,
+            creates_watch_rule,
+            cancels_hold: false,
+        };
         self.write(Body::RaiseLevel(raise)).await;
     }
 

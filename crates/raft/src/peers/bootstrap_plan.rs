@@ -51,7 +51,7 @@ pub struct Moment {
 /// Describes a restored backup, of which several members may have a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Restore {
-    /// Equal for copies that give the same state.
+    /// Equal for copies that give the same state, if they skip the same number of revisions.
     pub digest: u64,
     /// The number of revisions that the restore skips.
     pub bump_revision: u64,

@@ -288,5 +288,6 @@ pub(crate) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
         vote: log.saved_vote().as_ref().map(codec::vote_to_pb),
         committed: log.committed().as_ref().map(codec::log_id_to_pb),
         acknowledged: None,
+        last: log.last_log_id().as_ref().map(codec::log_id_to_pb),
     }
 }

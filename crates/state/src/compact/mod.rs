@@ -22,9 +22,10 @@ use super::State;
 use super::error::RequestError;
 use super::records;
 use super::schema::{self, COMPACT, damaged};
+use crate::Response;
 use crate::compact::pins::Pin;
 use crate::digest::Subject;
-use crate::kv::write::PendingWrites;
+use crate::kv::write::{Changes, PendingWrites};
 use quorate_storage::{Batch, StorageError};
 
 /// A step ends once it has deleted this many bytes from leaves. The limit is needed because the storage rewrites the
@@ -130,6 +131,25 @@ impl State {
         pending.digest.add_number(Subject::Compaction, revision.cast_unsigned());
         self.drop_obsolete_purges(pending);
         Ok(())
+    }
+
+    /// Raises the revision to `revision`, and compacts all older ones. Every watch from before is then canceled.
+    pub(super) fn skip_revisions(
+        &mut self,
+        revision: i64,
+        pending: &mut PendingWrites,
+        changes: &mut Changes,
+    ) -> Result<Response, RequestError> {
+        // A copy gets the lost revisions from its source again.
+        if self.is_copy() {
+            return Ok(Response::Cluster);
+        }
+        self.revision = revision.max(self.revision + 1);
+        self.compact(self.revision, pending)?;
+        self.refuse_retained_watches(pending);
+        // Otherwise the buffer of recent events would report that nothing has happened in between.
+        changes.events_omitted = true;
+        Ok(Response::Compact)
     }
 
     /// The revision up to which unreadable records have been deleted.

@@ -74,6 +74,7 @@ impl Space {
             | Body::Dynamodb(_)
             | Body::DeleteRange(_)
             | Body::Compact(_)
+            | Body::SkipRevisions(_)
             | Body::LeaseRenew(_)
             | Body::LeaseRevoke(_)
             | Body::LeaseExpire(_)

@@ -176,6 +176,13 @@ impl State {
         self.store_retention(changed, pending);
     }
 
+    /// Lets no watch start from the history that is retained so far, because it may lack writes that clients have seen.
+    pub(crate) fn refuse_retained_watches(&mut self, pending: &mut PendingWrites) {
+        let mut changed = Retention::clone(&self.retention);
+        changed.refuse_watches_before(self.revision());
+        self.store_retention(changed, pending);
+    }
+
     /// Drops the purges that a compaction has made obsolete, because their spans spell the purged keys.
     pub(crate) fn drop_obsolete_purges(&mut self, pending: &mut PendingWrites) {
         let compact_revision = self.compact_revision();

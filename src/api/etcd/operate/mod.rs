@@ -2,7 +2,7 @@
 //!
 //! - `history`, `retention`, `bulk`: changes and rollbacks, long history, and imports.
 //! - `tables` (DynamoDB access keys and tables), `rate_limits`, `continuous` (backups), `copy` (migrations),
-//!   `membership` (`member apply`): RPCs for `quoratectl`.
+//!   `membership` (`member apply`), `survivor` (`member continue-alone`): RPCs for `quoratectl`.
 
 pub(super) mod bulk;
 pub(super) mod continuous;
@@ -11,4 +11,7 @@ pub(super) mod history;
 pub(super) mod membership;
 pub(super) mod rate_limits;
 pub(super) mod retention;
+mod survivor;
 pub(super) mod tables;
+
+pub(crate) use survivor::{AloneRequest, AloneRequests};

@@ -764,7 +764,7 @@ impl bootstrap::MemberFiles for MemberFiles {
         &mut self,
         identity: Identity,
         members: &BTreeMap<u64, MemberNode>,
-        incarnation: u64,
+        BaseSnapshot { id: incarnation, .. }: BaseSnapshot,
     ) -> Result<(), Refusal> {
         let etcd_data = self.etcd_data.expect("`initial_data` has returned it");
         // Sleep for about as long as a real member needs to read etcd's data.
@@ -824,7 +824,6 @@ async fn boot(
         node_options: node_options(plan, number),
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
-        is_forced_once: false,
         advertised_urls: None,
         listed: None,
         exposure: bootstrap::Exposure::default(),

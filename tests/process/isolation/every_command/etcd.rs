@@ -28,7 +28,7 @@ use super::{Addresses, Load, Outcome, TIMEOUT, assert_covers};
 
 /// RPCs that are exempt from this test. They affect other clients by design, and therefore need the role `root`.
 const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace AddReplica MoveLeader Downgrade \
-                      AuthEnable ChangeCopy Init Introduce Change";
+                      AuthEnable ChangeCopy Init Introduce Change ContinueAlone";
 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \

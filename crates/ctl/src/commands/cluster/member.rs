@@ -23,6 +23,7 @@ use quorate_proto::quorate::operate::{AddReplicaRequest, ReplaceRequest};
 
 use super::apply::{self, ApplyArgs};
 use super::contact::host_of;
+use super::continue_alone;
 use super::upgrade_check::{self, UpgradeCheckArgs};
 use crate::client::{Client, Repeat, client_and_format, reader_and_format};
 use crate::commands::keys::kv::is_serializable;
@@ -125,8 +126,11 @@ enum MemberVerb {
     },
     /// Set the data of this machine's stopped member aside, and put a prepared restore in its place
     Reset(machine::reset::ResetArgs),
-    /// Keep a copy of the data of this machine's stopped member, and let its next start form a cluster of one
-    ContinueAlone(machine::settings::MachineArgs),
+    /// Make a running member a cluster of one after the majority was lost for good. Writes that it lacks are lost
+    ///
+    /// The member keeps a copy of its data, removes the others, skips ahead to unused revisions, and restarts. It refuses
+    /// while a member has a leader, or another one has newer entries. With logins or client certificates, this needs root.
+    ContinueAlone(continue_alone::ContinueAloneArgs),
 }
 
 /// Runs `member`.
@@ -173,7 +177,9 @@ pub(crate) async fn run(
             update(argument(arguments)?, peer_urls, flags).await?
         }
         MemberVerb::Reset(args) => return machine::reset::run(args, flags, out),
-        MemberVerb::ContinueAlone(args) => return machine::continue_alone::run(args, flags, out),
+        MemberVerb::ContinueAlone(args) => {
+            return Box::pin(continue_alone::run(args, flags, out)).await;
+        }
         MemberVerb::Promote { arguments } => promote(argument(arguments)?, flags).await?,
     };
     printer(format, flags, out).print(&Output::MemberChange(&change))

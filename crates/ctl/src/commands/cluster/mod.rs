@@ -5,6 +5,7 @@
 //! - `census`: whether endpoints belong to one cluster
 //! - [`debug`]: an archive of diagnostics
 //! - [`member`]: membership changes; `init`: the first start of a cluster; `apply`: changes that follow from a list
+//! - `continue_alone`: makes a member without a majority a cluster of one
 //! - `contact`: calls to one member, which may be waiting for a cluster
 //! - [`move_leader`]: leadership transfer
 //! - `upgrade_check`: whether a rolling restart would keep the majority
@@ -15,6 +16,7 @@ pub(crate) mod alarm;
 mod apply;
 mod census;
 mod contact;
+mod continue_alone;
 pub(crate) mod debug;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;

@@ -9,8 +9,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use quorate_base::data_dir::names_in;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::error::at;
@@ -110,31 +109,5 @@ impl Directory {
             .map_err(|errno| self.error(name, errno))?;
         target.sync()?;
         self.sync()
-    }
-
-    /// Durably copies an entry to `target`, with everything in it.
-    pub(super) fn copy_to(&self, name: &OsStr, target: &Directory) -> io::Result<()> {
-        let path = self.path.join(name);
-        let status = rustix::fs::statat(&self.file, name, AtFlags::SYMLINK_NOFOLLOW);
-        match FileType::from_raw_mode(status.map_err(|errno| self.error(name, errno))?.st_mode) {
-            FileType::Directory => {
-                let source = self.child(name)?;
-                let copy = target.create_child(name)?;
-                names_in(&path)?.iter().try_for_each(|name| source.copy_to(name, &copy))
-            }
-            FileType::RegularFile => {
-                let mut copy = target.create_file(name)?;
-                let copied = io::copy(&mut self.file(name)?, &mut copy);
-                copied.and_then(|_| copy.sync_all()).map_err(at(&target.path.join(name)))?;
-                target.sync()
-            }
-            _ => {
-                eprintln!(
-                    "Warning: {} is not a regular file, so the copy lacks it",
-                    path.display()
-                );
-                Ok(())
-            }
-        }
     }
 }

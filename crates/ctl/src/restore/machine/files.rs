@@ -4,14 +4,12 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
-use quorate_base::data_dir::names::{DATABASE, IDENTITY, LOCK, MEMBER, OLD_PREFIX, SNAP};
+use quorate_base::data_dir::names::{DATABASE, IDENTITY, LOCK, MEMBER, SNAP};
 use quorate_base::data_dir::{has_separate_log, log_entries, try_lock};
 
 use super::directory::{Directory, if_exists};
 use super::settings::{Settings, resolved};
-use crate::calendar;
 use crate::error::Error;
 
 /// The directories of a member that cannot start while this value exists. Each is `None` if it does not exist.
@@ -22,8 +20,6 @@ pub(super) struct Files {
     pub(super) log: Option<Directory>,
     /// The content of [`IDENTITY`].
     pub(super) identity: Option<Vec<u8>>,
-    /// Whether the log is outside of `member`, even if that directory is missing.
-    pub(super) has_separate_log: bool,
     _locks: Vec<File>,
 }
 
@@ -65,8 +61,7 @@ impl Files {
                 hint: "Pass it as --wal-dir. Nothing was changed.".to_owned(),
             });
         }
-        let has_separate_log = separate.is_some();
-        Ok(Files { data, member, log, identity, has_separate_log, _locks: locks })
+        Ok(Files { data, member, log, identity, _locks: locks })
     }
 
     /// The entries of the separate log directory that have data.
@@ -84,12 +79,4 @@ fn lock(file: File, dir: &Path) -> Result<File, Error> {
         hint: "Stop it first, for example with `systemctl stop quorate`. Nothing was changed."
             .to_owned(),
     })
-}
-
-/// A new name for a directory with old data, such as `old-20261218T170000.123Z`.
-pub(super) fn old_name() -> String {
-    let now = calendar::now();
-    let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
-    let time = calendar::format(now).replace(['-', ':', 'Z'], "");
-    format!("{OLD_PREFIX}{time}.{millis:03}Z")
 }

@@ -4,9 +4,7 @@
 //! - [`files`]: locks them
 //! - [`directory`]: file operations that are safe for root
 //! - [`reset`]: `member reset`
-//! - [`continue_alone`]: `member continue-alone`
 
-pub(crate) mod continue_alone;
 mod directory;
 mod files;
 pub(crate) mod reset;

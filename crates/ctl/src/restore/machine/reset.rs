@@ -17,11 +17,11 @@ use quorate_base::data_dir::names::{
     ETCD_ARCHIVE, FIXTURES, INIT, MEMBER, PREPARED_RESTORE, RESTORE, RESTORE_OPTIONS, TAKEOVER,
     UNFINISHED_RESTORE,
 };
-use quorate_base::data_dir::{Contents, find_set_aside, log_entries};
+use quorate_base::data_dir::{Contents, find_set_aside, log_entries, old_name};
 use serde_json::json;
 
 use super::directory::{Directory, if_exists};
-use super::files::{Files, old_name};
+use super::files::Files;
 use super::settings::{MachineArgs, check_used};
 use crate::calendar;
 use crate::error::{Error, at};

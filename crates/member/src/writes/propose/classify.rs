@@ -99,6 +99,7 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
         | Body::QueueCall(_)
         | Body::Retention(_)
         | Body::Compact(_)
+        | Body::SkipRevisions(_)
         | Body::LeaseGrant(_)
         | Body::LeaseExpire(_)
         | Body::PublishMember(_)
