@@ -196,7 +196,10 @@ impl NetworkClient {
             self.comparison.record_answer(self.target, answer);
             self.peers.stale_disk().record_applied(&self.log, self.target, answer.index);
         }
-        Ok(result)
+        Ok(match result {
+            Err(AppendError::HigherVote(vote)) => Err(AppendError::HigherVote(self.reported(vote))),
+            other => other,
+        })
     }
 
     /// Records the failure of a stream with these appends `in_flight`, and converts its error.

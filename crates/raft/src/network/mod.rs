@@ -26,7 +26,7 @@ use super::recovery::regression::ConflictReporter;
 use super::replica::Replica;
 use super::replica::comparison::Comparison;
 use super::replication::early_commit::Announcer;
-use super::types::{MemberNode, TypeConfig};
+use super::types::{MemberNode, TypeConfig, Vote};
 
 mod append;
 mod failed_transfers;
@@ -169,6 +169,13 @@ impl NetworkClient {
             peers.log_problem(*target, what, &failure_reason(status));
         }
         Unreachable::new(status).into()
+    }
+
+    /// The member's `vote`, as openraft may adopt it. If it says that this member has won a later term, a copy of this
+    /// member has. openraft would lead on in that term, and write other entries under the copy's log ids.
+    fn reported(&self, vote: Vote) -> Vote {
+        let is_own = vote.leader_id.node_id == self.peers.member_id();
+        Vote { committed: vote.committed && !is_own, ..vote }
     }
 
     /// Records that the member has responded.

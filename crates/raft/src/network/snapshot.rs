@@ -85,7 +85,7 @@ impl NetSnapshot<TypeConfig> for NetworkClient {
                 Ok(vote) => {
                     transfer.installed();
                     self.failed_transfers.clear(self.target);
-                    Ok(SnapshotResponse::new(vote))
+                    Ok(SnapshotResponse::new(self.reported(vote)))
                 }
                 Err(error) => Err(NetworkError::new(&error).into()),
             },
