@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use support::client::http_get;
+use support::client::{http_get, http_request};
 use support::server::{MemberAddresses, Server, program_under_test};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -58,17 +58,16 @@ async fn other_protocols_are_refused_until_the_member_is_ready() {
 
 /// Regression: members that started at the same time all waited for each other's response, until the timeout.
 #[tokio::test]
-async fn empty_member_refuses_its_peers_while_it_asks_them() {
+async fn empty_member_responds_to_its_peers_while_it_asks_them() {
     let all_addresses = ["asking", "silent"].map(MemberAddresses::free);
-    let [asking, silent] =
-        all_addresses.each_ref().map(|member| member.peer_url.trim_start_matches("http://"));
+    let silent = all_addresses[1].peer_url.trim_start_matches("http://");
     let silent = tokio::net::TcpListener::bind(silent).await.unwrap();
     // The long timeout keeps the member asking for the rest of the test.
     let flags = ["--election-timeout=30000"];
     let _member = Server::spawn(&program_under_test(), &all_addresses[0], &all_addresses, &flags);
     let _call = timeout(DEADLINE, silent.accept()).await.expect("the member asks").unwrap();
-    let connected = TcpStream::connect(asking).await.map_err(|error| error.kind());
-    assert_eq!(connected.err(), Some(io::ErrorKind::ConnectionRefused));
+    let (head, body) = http_request(&all_addresses[0].peer_url, "GET", "/members", "").await;
+    assert!(head.contains(" 503 ") && body.contains("the member is starting"), "{head}{body}");
 }
 
 #[tokio::test]
