@@ -40,6 +40,15 @@ async fn kill(members: &mut [Server]) {
     }
 }
 
+/// Returns the revision of the key `kept`. A new member that is killed instead may not remember that it has served, and
+/// then takes no calls without a leader.
+async fn write_and_stop(member: &mut Server) -> i64 {
+    let kept = write(member, "kept").await;
+    member.signal(Signal::TERM);
+    member.until_exit(TIMEOUT).await;
+    kept
+}
+
 /// Starts the stopped `member`, which finds no majority.
 async fn restart_leaderless(member: &mut Server) {
     member.restart();
@@ -49,9 +58,7 @@ async fn restart_leaderless(member: &mut Server) {
 /// Three stopped members, of which the first has the key `kept`, but lacks `lost`. Also returns the revisions of both.
 async fn cluster_with_a_lagging_member() -> (Cluster, [i64; 2]) {
     let mut cluster = Cluster::start(&program_under_test(), 3);
-    let kept = write(&cluster.members[0], "kept").await;
-    cluster.members[0].signal(Signal::TERM);
-    cluster.members[0].until_exit(TIMEOUT).await;
+    let kept = write_and_stop(&mut cluster.members[0]).await;
     let mut lost = 0;
     for _ in 0..20 {
         lost = write(&cluster.members[1], "lost").await;
@@ -203,7 +210,7 @@ async fn zxids_rise_beyond_those_that_were_lost() {
 #[ignore = "slow"]
 async fn member_with_older_entries_does_not_continue_alone() {
     let mut cluster = Cluster::start(&program_under_test(), 5);
-    cluster.members[0].kill().await;
+    write_and_stop(&mut cluster.members[0]).await;
     write(&cluster.members[1], "lost").await;
     kill(&mut cluster.members[2..]).await;
     // A former leader would bring the first member up to date.
@@ -314,7 +321,7 @@ async fn backup_is_compared_with_a_survivor_by_its_log_index() {
     let dir = scratch.path().to_str().unwrap();
     let mut cluster = Cluster::start(&program_under_test(), 3);
     let endpoints = cluster.endpoints();
-    cluster.members[0].kill().await;
+    write_and_stop(&mut cluster.members[0]).await;
     write(&cluster.members[1], "elected").await;
     ctl(&endpoints[1], "lease grant 600");
     stdout(command(&endpoints[1]).args(["backup", "run", "--once", "--dir", dir]));
