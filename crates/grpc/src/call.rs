@@ -97,10 +97,9 @@ impl Call {
             needs_leader: false,
             is_from_page: false,
             deadline: None,
-            credentials: Credentials::default(),
+            credentials: Credentials { token: None, common_name: head.extensions.get().cloned() },
             request_id: None,
         };
-        call.credentials.common_name = head.extensions.get().cloned();
         let mut authorization = None;
         let mut timeout = None;
         let mut leader_asked = false;

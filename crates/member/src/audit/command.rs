@@ -88,13 +88,12 @@ impl Write {
                 Some(note) => Write::Single(note.record()),
                 None => Write::Model(hooks.of(Api::of_body(command))?.audit(command)?),
             },
-            Body::LeaseRenew(_)
-            | Body::LeaseExpire(_)
-            | Body::Logout(_)
-            | Body::SkipRevisions(_)
-            | Body::QueueCall(_)
-            | Body::PublishMember(_)
-            | Body::RaiseLevel(_) => return None,
+            // Routine steps of leases, sessions and locks.
+            Body::LeaseRenew(_) | Body::LeaseExpire(_) | Body::Logout(_) | Body::QueueCall(_) => {
+                return None;
+            }
+            // Commands of the members themselves.
+            Body::PublishMember(_) | Body::RaiseLevel(_) | Body::SkipRevisions(_) => return None,
         })
     }
 
