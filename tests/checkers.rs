@@ -1,5 +1,4 @@
 //! Tests of the checkers: a correct model of a cluster passes, and each way of breaking it is detected.
-#![expect(clippy::unwrap_used, reason = "helpers of a test fail it by a panic, as tests do")]
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

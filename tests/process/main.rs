@@ -4,7 +4,6 @@
 //! `tests/internals/`. `docs/testing.md` explains the modules named `busy`, `long` and `failpoints`.
 //!
 //! The process tests in `apis/` are modules of this program, because each further program would take seconds to link.
-#![expect(clippy::unwrap_used, reason = "helpers of a test fail it by a panic, as tests do")]
 
 mod ageing;
 mod client;

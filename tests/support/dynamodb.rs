@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use quorate_tasks::clock;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};

@@ -1,7 +1,6 @@
 //! Shared code of the integration tests: member processes, clients, fault injection and history checkers.
 //!
 //! This crate does not depend on the server, so a change of the server does not recompile it.
-#![expect(clippy::unwrap_used, reason = "helpers of a test fail it by a panic, as tests do")]
 #![expect(
     missing_docs,
     async_fn_in_trait,

@@ -32,7 +32,7 @@ use bytes::Bytes;
 ///   four bytes of a 16-byte suffix are not all zero.
 /// - A new key must sort after every key that was ever written with its prefix.
 /// - No other keys may sort between the first prefix and the last prefix.
-pub const APPEND_ONLY_PREFIXES: [u8; 3] = [b'd', b'k', b'l'];
+pub const APPEND_ONLY_PREFIXES: [u8; 3] = *b"dkl";
 
 /// The first byte of the keys of long values. Such a value is cheap to read or remove by itself, and is not read when
 /// the store is opened. A key consists of the prefix and 12 bytes; no other key may begin with the prefix.
@@ -152,8 +152,8 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// `wake` runs on the writer thread and must not block. To avoid a lost wakeup, register `wake` once. Before each
     /// wait, first arm the notification that `wake` signals, and then check the backlog.
-    fn on_drain(&self, below_bytes: usize, wake: Box<dyn Fn() + Send + Sync>) {
-        let _ = (below_bytes, wake); // The default is for backends without a backlog.
+    fn on_drain(&self, _below_bytes: usize, _wake: Box<dyn Fn() + Send + Sync>) {
+        // The default is for backends without a backlog.
     }
 
     /// Bytes in use on disk (in memory for a backend without a disk), including commits that are still to be written.

@@ -70,7 +70,7 @@ fn write_attribute(attribute: &AttributeTypeAndValue, text: &mut String) -> Opti
 /// The text of an attribute. As in Java, a BMPString is UTF-16, and other text that is not UTF-8 is Latin-1.
 fn decode(tag: Tag, bytes: &[u8]) -> String {
     if tag == Tag::BmpString {
-        let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+        let units = bytes.as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes);
         return char::decode_utf16(units)
             .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
             .collect();

@@ -165,7 +165,7 @@ impl Crate {
             other => other,
         };
         matches!(own, Type::Path(own) if is_same(&own.path))
-            || block.trait_.as_ref().is_some_and(|(_, name, _)| is_same(name))
+            || block.trait_.as_ref().is_some_and(|(name, _)| is_same(name))
     }
 }
 
@@ -202,8 +202,7 @@ fn without_names(mut signature: Signature) -> Signature {
     for input in &mut signature.inputs {
         match input {
             FnArg::Typed(input) => *input.pat = parse_quote!(_),
-            FnArg::Receiver(own) if own.reference.is_none() => own.mutability = None,
-            FnArg::Receiver(_) => {}
+            FnArg::Receiver(own) => own.mutability = None,
         }
     }
     signature
@@ -241,7 +240,7 @@ fn describe_struct(mut item: ItemStruct) -> Vec<String> {
     let mut lines = strip(&mut item.attrs);
     item.fields.iter_mut().for_each(|field| field.attrs.clear());
     if item.attrs.is_empty() && item.fields.iter().all(|field| is_public(&field.vis)) {
-        lines.push(print(item.into()));
+        lines.push(print(Item::Struct(item)));
         return lines;
     }
     for (at, field) in item.fields.iter().enumerate().filter(|(_, field)| is_public(&field.vis)) {
@@ -251,7 +250,7 @@ fn describe_struct(mut item: ItemStruct) -> Vec<String> {
             print(parse_quote!(type T = #ty;)).replace("type T =", &format!("field {name}:")),
         );
     }
-    lines.push(print(ItemStruct { fields: syn::Fields::Unit, ..item }.into()) + " { .. }");
+    lines.push(print(Item::Struct(ItemStruct { fields: syn::Fields::Unit, ..item })) + " { .. }");
     lines
 }
 
@@ -268,7 +267,7 @@ fn describe_enum(mut item: ItemEnum) -> Vec<String> {
             lines.push(print(parse_quote!(enum #name { #variant })));
         }
     }
-    lines.push(print(item.into()));
+    lines.push(print(Item::Enum(item)));
     lines
 }
 
@@ -277,14 +276,14 @@ fn describe_impl(mut block: ItemImpl) -> Vec<String> {
     block.attrs.clear();
     if block.trait_.is_some() {
         block.items.retain(|member| matches!(member, ImplItem::Type(_)));
-        return vec![print(block.into())];
+        return vec![print(Item::Impl(block))];
     }
     let members = std::mem::take(&mut block.items).into_iter().filter_map(|member| match member {
         ImplItem::Fn(method) if is_public(&method.vis) => Some(parse_quote!(#method)),
         ImplItem::Const(constant) if is_public(&constant.vis) => Some(parse_quote!(#constant)),
         _ => None,
     });
-    let header = print(block.into());
+    let header = print(Item::Impl(block));
     members.flat_map(describe).map(|member| format!("{header} {{ {member} }}")).collect()
 }
 

@@ -34,8 +34,9 @@ fn plain_len(bytes: &[u8]) -> usize {
     /// The text is checked in blocks of this size, so that the compiler can use vector instructions.
     const BLOCK: usize = 32;
     let is_special = |byte: &u8| (*byte < b' ') | (*byte == b'"') | (*byte == b'\\');
-    let is_plain = |block: &&[u8]| !block.iter().fold(false, |any, byte| any | is_special(byte));
-    let checked = bytes.chunks_exact(BLOCK).take_while(is_plain).count() * BLOCK;
+    let is_plain =
+        |block: &&[u8; BLOCK]| !block.iter().fold(false, |any, byte| any | is_special(byte));
+    let checked = bytes.as_chunks::<BLOCK>().0.iter().take_while(is_plain).count() * BLOCK;
     let next = bytes[checked..].iter().position(is_special);
     next.map_or(bytes.len(), |next| checked + next)
 }

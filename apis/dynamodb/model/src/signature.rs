@@ -10,7 +10,7 @@
 //! only over TLS, because TLS already protects the body. Bodies that are signed in chunks are an S3 feature and are
 //! refused.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Error, ErrorKind};

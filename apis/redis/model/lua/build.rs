@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+// Only its sources are used; see `find_sources`.
+use lua_src as _;
+
 /// The version in `Cargo.toml`.
 const LUA_SRC_VERSION: &str = "551.1.1";
 const PATCH: &str = include_str!("quorate.patch");

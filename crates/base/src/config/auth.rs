@@ -74,10 +74,8 @@ impl AuthToken {
             seen.push(name);
             match name {
                 "sign-method" => sign_method = value.to_owned(),
-                "pub-key" => public_key = Some(PathBuf::from(value)).filter(|_| !value.is_empty()),
-                "priv-key" => {
-                    private_key = Some(PathBuf::from(value)).filter(|_| !value.is_empty())
-                }
+                "pub-key" => public_key = (!value.is_empty()).then(|| value.into()),
+                "priv-key" => private_key = (!value.is_empty()).then(|| value.into()),
                 "ttl" if !value.is_empty() => {
                     ttl = parse_duration(value)
                         .map_err(|_| refused(format!("invalid ttl {value:?}")))?;

@@ -531,7 +531,7 @@ fn size(value: u64) -> usize {
 
 /// The value of a flag for a size; `None` if the flag is not given.
 fn given_size(values: &Values, flag: &str) -> Option<usize> {
-    Some(size(values.uint(flag))).filter(|_| values.is_given(flag))
+    values.is_given(flag).then(|| size(values.uint(flag)))
 }
 
 /// The value of a flag for a directory; `None` if it is empty.

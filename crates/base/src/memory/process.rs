@@ -134,7 +134,7 @@ impl ProcessMemory {
         let usable = self.limit.unwrap_or(u64::MAX) - self.reserve_bytes() + credit_bytes;
         let usable = usable.saturating_sub(self.resident_bytes.load(Relaxed));
         let add = |reserved: u64| reserved.checked_add(bytes).filter(|sum| *sum <= usable);
-        self.reserved_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.reserved_bytes.try_update(Relaxed, Relaxed, add).ok()?;
         Some(MemoryReservation { memory: Arc::clone(self), bytes, kept_bytes })
     }
 

@@ -393,7 +393,7 @@ impl Syncer<'_> {
         self.progress.published = self.progress.inventory.version();
         self.progress.is_continuous = true;
         if std::mem::take(&mut self.progress.is_forced) || is_new {
-            self.progress.unannounced = Some(revision).filter(|_| !self.progress.is_proven);
+            self.progress.unannounced = (!self.progress.is_proven).then_some(revision);
             if self.is_json {
                 writeln!(self.out, "{}", json!({ "revision": revision, "changed": changed }))?;
             } else {

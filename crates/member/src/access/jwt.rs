@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, crypto};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use quorate_state::{AuthError, Caller, Credential};
 use quorate_tasks::clock;
 use quorate_tls::{P521Key, P521PublicKey, elliptic_pkcs8, private_key};
@@ -20,6 +20,8 @@ use ring::signature::{
 };
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Map, Value, json};
+
+use super::signatures;
 
 /// The options of `--auth-token=jwt,…`, with the contents of the key files.
 #[derive(Clone, Default)]
@@ -192,7 +194,9 @@ impl PrivateKey {
             return P521Key::read(&private_key(key).ok()?).map(PrivateKey::P521);
         };
         let key = match algorithm {
-            Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => EncodingKey::from_secret(key),
+            Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
+                EncodingKey::from_secret(key).ok()?
+            }
             Algorithm::ES256 | Algorithm::ES384 => {
                 let key = elliptic_pkcs8(&private_key(key).ok()?)?;
                 EncodingKey::from_ec_der(key.secret_pkcs8_der())
@@ -205,14 +209,13 @@ impl PrivateKey {
 
     /// Signs `message`, with the signature encoded as in a token.
     fn sign(&self, message: &str) -> Option<String> {
-        match self {
+        let message = message.as_bytes();
+        Some(match self {
             PrivateKey::Known(algorithm, key) => {
-                crypto::sign(message.as_bytes(), key, *algorithm).ok()
+                URL_SAFE_NO_PAD.encode(signatures::sign(*algorithm, key, message)?)
             }
-            PrivateKey::P521(key) => {
-                Some(URL_SAFE_NO_PAD.encode(key.sign_for_jwt(message.as_bytes())))
-            }
-        }
+            PrivateKey::P521(key) => URL_SAFE_NO_PAD.encode(key.sign_for_jwt(message)),
+        })
     }
 }
 
@@ -223,7 +226,9 @@ impl PublicKey {
             return P521PublicKey::read(key).map(PublicKey::P521);
         };
         let key = match algorithm {
-            Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => DecodingKey::from_secret(key),
+            Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
+                DecodingKey::from_secret(key).ok()?
+            }
             Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_pem(key).ok()?,
             Algorithm::EdDSA => DecodingKey::from_ed_pem(key).ok()?,
             _ => DecodingKey::from_rsa_pem(key).ok()?,
@@ -267,13 +272,13 @@ impl PublicKey {
 
     /// Whether `signature`, encoded as in a token, is valid for `message`.
     fn verify(&self, message: &str, signature: &str) -> bool {
+        let Ok(signature) = URL_SAFE_NO_PAD.decode(signature) else { return false };
+        let message = message.as_bytes();
         match self {
             PublicKey::Known(algorithm, key) => {
-                crypto::verify(signature, message.as_bytes(), key, *algorithm).unwrap_or(false)
+                signatures::verify(*algorithm, key, message, &signature)
             }
-            PublicKey::P521(key) => URL_SAFE_NO_PAD
-                .decode(signature)
-                .is_ok_and(|signature| key.verify_for_jwt(message.as_bytes(), &signature)),
+            PublicKey::P521(key) => key.verify_for_jwt(message, &signature),
         }
     }
 }
@@ -281,7 +286,8 @@ impl PublicKey {
 #[cfg(test)]
 mod tests {
     use base64::prelude::BASE64_STANDARD as STANDARD;
-    use jsonwebtoken::{Header, encode};
+    use hmac::{Hmac, KeyInit, Mac};
+    use sha2::Sha256;
 
     use super::*;
     use crate::fuzz::fuzz;
@@ -290,6 +296,14 @@ mod tests {
         let private_key = Some(private_key.to_vec()).filter(|key| !key.is_empty());
         let ttl = Duration::from_secs(60);
         JwtOptions { sign_method: sign_method.into(), public_key: None, private_key, ttl }
+    }
+
+    /// A token with `claims`, as another system that knows the secret would issue it.
+    fn issue(claims: &[u8]) -> String {
+        let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256"}"#);
+        let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims));
+        let mac = Hmac::<Sha256>::new_from_slice(b"secret").unwrap().chain_update(&message);
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()))
     }
 
     #[test]
@@ -310,8 +324,7 @@ mod tests {
     #[test]
     fn missing_or_malformed_claims_are_invalid() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();
-        let key = EncodingKey::from_secret(b"secret");
-        let signed = |claims| encode(&Header::default(), &claims, &key).unwrap();
+        let signed = |claims: Value| issue(claims.to_string().as_bytes());
         for claims in [
             json!({"revision": 1}),
             json!({"username": "root"}),
@@ -328,7 +341,6 @@ mod tests {
     #[test]
     fn validity_period_is_respected() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();
-        let key = EncodingKey::from_secret(b"secret");
         let now = clock::unix_ms() / 1000;
         for (field, time, is_valid) in [
             ("nbf", json!(now + 3600), false),
@@ -347,7 +359,7 @@ mod tests {
             ("iat", json!(now + 3600), true),
         ] {
             let claims = json!({ "username": "root", "revision": 1, field: time });
-            let token = encode(&Header::default(), &claims, &key).unwrap();
+            let token = issue(claims.to_string().as_bytes());
             assert_eq!(jwt.verify(token.as_bytes()).is_some(), is_valid, "{claims}");
         }
     }
@@ -387,7 +399,6 @@ mod tests {
     fn fuzz_jwt() {
         let jwt = Jwt::new(&options("HS256", b"secret")).unwrap();
         let end = u64::from(u32::MAX);
-        let key = EncodingKey::from_secret(b"secret");
         let token = jwt.sign("alice", 7, 9, end).unwrap().into_bytes();
         let claims = [
             r#"{"username":"alice","revision":7,"exp":4294967295}"#,
@@ -395,12 +406,9 @@ mod tests {
         ];
         let samples: Vec<Vec<u8>> =
             claims.iter().map(|text| text.as_bytes().to_vec()).chain([token.clone()]).collect();
-        let head = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256"}"#);
         fuzz("jwt", "--lib fuzz_jwt", &samples, |input, _| {
             assert_eq!(jwt.verify(input).is_some(), input == &token[..]);
-            let signed = format!("{head}.{}", URL_SAFE_NO_PAD.encode(input));
-            let signature = crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
-            let verified = jwt.verify(format!("{signed}.{signature}").as_bytes());
+            let verified = jwt.verify(issue(input).as_bytes());
             if let Some(Caller::User { name, credential: Credential::Revision(revision) }) =
                 verified
             {

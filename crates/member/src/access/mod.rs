@@ -7,7 +7,7 @@
 //! | `login` | what the APIs call |
 //! | `passwords` | hashing and checking passwords, on a thread of its own |
 //! | `tokens` | simple tokens |
-//! | `jwt` | JSON Web Tokens |
+//! | `jwt`, `signatures` | JSON Web Tokens; their cryptography |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use sha2::{Digest, Sha256};
 mod jwt;
 pub(super) mod login;
 mod passwords;
+mod signatures;
 pub(super) mod tokens;
 
 pub use jwt::{Jwt, JwtError, JwtOptions};

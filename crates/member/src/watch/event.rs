@@ -216,7 +216,7 @@ impl PastEvents {
         self.last = main;
         let bytes = if is_wanted { event.bytes() } else { 0 };
         self.bytes += bytes;
-        self.events.extend(Some(event).filter(|_| is_wanted));
+        self.events.extend(is_wanted.then_some(event));
         bytes
     }
 

@@ -77,7 +77,7 @@ impl SoleMember {
 
     /// Called before this member saves `vote`. If the vote is for another member, that member may then commit writes.
     pub(crate) fn voted(&self, vote: &Vote) {
-        let own = Some(vote.leader_id.term.0).filter(|_| vote.leader_id.node_id == self.member_id);
+        let own = (vote.leader_id.node_id == self.member_id).then_some(vote.leader_id.term.0);
         let mut membership = self.membership.lock();
         if membership.own_candidacy != own {
             membership.own_candidacy = own;

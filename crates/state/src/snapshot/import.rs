@@ -300,8 +300,7 @@ impl<'a> Import<'a> {
             let clock_ms = u64::from_be_bytes(clock.try_into().map_err(|_| malformed_level())?);
             // Refuse a clock near `u64::MAX`: expiry times saturate there, so leases would expire early.
             let is_sound = clock_ms <= CLOCK_MS_MAX;
-            self.clock_ms =
-                Some(clock_ms).filter(|_| is_sound).ok_or_else(malformed_level)?.max(CLOCK_MS);
+            self.clock_ms = is_sound.then_some(clock_ms).ok_or_else(malformed_level)?.max(CLOCK_MS);
         }
         Ok(())
     }

@@ -115,7 +115,7 @@ fn count(store: &SledBackend, prefix: u8) -> u64 {
 #[ignore = "slow"]
 fn removals_return_space_on_a_full_disk() {
     const PAIRS: u64 = 10 * PER_MIB;
-    for (prefix, tenths) in [b'k', b'v'].into_iter().flat_map(|it| [(it, 2), (it, 6), (it, 10)]) {
+    for (prefix, tenths) in *b"kv".into_iter().flat_map(|it| [(it, 2), (it, 6), (it, 10)]) {
         let disk = SmallDisk::new();
         let store = disk.open();
         store.commit(puts(prefix, 0..PAIRS)).unwrap();
@@ -136,7 +136,7 @@ fn removals_return_space_on_a_full_disk() {
 
 #[test]
 fn merge_that_does_not_fit_is_postponed() {
-    for prefix in [b'k', b'v'] {
+    for prefix in *b"kv" {
         let disk = SmallDisk::new();
         let store = disk.open();
         store.commit(puts(prefix, 0..4 * PER_MIB)).unwrap();
@@ -156,7 +156,7 @@ fn merge_that_does_not_fit_is_postponed() {
 /// Regression: a commit that did not fit on the disk made the store fail, and fail again after each restart.
 #[test]
 fn commit_that_does_not_fit_waits_for_space() {
-    for prefix in [b'k', b'r', b'v'] {
+    for prefix in *b"krv" {
         let disk = SmallDisk::new();
         let store = disk.open();
         disk.leave(2 * MIB);
@@ -173,7 +173,7 @@ fn commit_that_does_not_fit_waits_for_space() {
 
 #[test]
 fn commit_that_does_not_fit_can_be_undone() {
-    for prefix in [b'k', b'r', b'v'] {
+    for prefix in *b"krv" {
         let disk = SmallDisk::new();
         let store = disk.open();
         disk.leave(2 * MIB);

@@ -257,7 +257,7 @@ fn length_command(kind: &str) -> Option<&'static [u8]> {
 /// The pattern that matches all names that begin with `prefix`.
 fn prefix_pattern(prefix: &[u8]) -> Vec<u8> {
     let escaped = |byte: &u8| b"*?[]\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]);
-    prefix.iter().flat_map(escaped).chain([b'*']).collect()
+    prefix.iter().flat_map(escaped).chain(*b"*").collect()
 }
 
 fn checked(reply: Reply) -> Result<Reply, Refusal> {

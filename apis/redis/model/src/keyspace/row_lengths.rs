@@ -9,7 +9,7 @@ pub(super) struct RowLengths {
 
 /// The lowest set bit of `end`.
 fn span(end: usize) -> usize {
-    end & end.wrapping_neg()
+    end.isolate_lowest_one()
 }
 
 impl RowLengths {

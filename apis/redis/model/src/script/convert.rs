@@ -44,9 +44,9 @@ pub(super) fn to_lua(lua: &Lua, budget: &Budget, reply: &Reply, is_resp3: bool) 
         Reply::Boolean(flag) => Ok(Value::Number(f64::from(u8::from(*flag)))),
         Reply::Map(all) | Reply::Named(all) if is_resp3 => {
             let map = lua.create_table_with_capacity(0, all.len() / 2)?;
-            for pair in all.chunks_exact(2) {
-                let key = to_lua(lua, budget, &pair[0], is_resp3)?;
-                map.raw_set(key, to_lua(lua, budget, &pair[1], is_resp3)?)?;
+            for [key, value] in all.as_chunks().0 {
+                let key = to_lua(lua, budget, key, is_resp3)?;
+                map.raw_set(key, to_lua(lua, budget, value, is_resp3)?)?;
             }
             table("map", Value::Table(map))
         }

@@ -114,7 +114,7 @@ impl Programs {
 
 /// The checksum that identifies a script.
 pub(super) fn checksum(script: &[u8]) -> String {
-    format!("{:x}", Sha1::digest(script))
+    Sha1::digest(script).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub(super) fn compiled(lua: &Lua, source: &[u8]) -> mlua::Result<Function> {

@@ -250,7 +250,7 @@ impl RedisService {
         let now_us = self.now_ms().await * 1000 + quorate_tasks::clock::unix_us() % 1000;
         let unique_us = |last_us| quorate_redis::unique_time_us(now_us, last_us);
         let last_us =
-            self.local.last_time_us.fetch_update(Relaxed, Relaxed, |last| Some(unique_us(last)));
+            self.local.last_time_us.try_update(Relaxed, Relaxed, |last| Some(unique_us(last)));
         unique_us(last_us.unwrap_or_else(|last_us| last_us))
     }
 

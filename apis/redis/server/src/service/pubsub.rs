@@ -221,7 +221,7 @@ impl PubSub {
     /// Records that `subscriber` has retried its command after a wake-up.
     pub fn mark_retried(&self, subscriber: &Subscriber) {
         let wakeups = &subscriber.handle.wakeups;
-        if wakeups.fetch_update(Relaxed, Relaxed, |wakeups| wakeups.checked_sub(1)).is_ok() {
+        if wakeups.try_update(Relaxed, Relaxed, |wakeups| wakeups.checked_sub(1)).is_ok() {
             self.wakeups.fetch_sub(1, Relaxed);
             self.retried.notify_waiters();
         }

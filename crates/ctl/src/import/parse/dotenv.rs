@@ -66,7 +66,8 @@ pub(super) fn split_assignment(text: &str) -> Option<(&str, &str)> {
     let text = exported.map(skip_spaces).filter(|rest| !rest.starts_with('=')).unwrap_or(text);
     let (name, rest) =
         text.split_at(text.find(|c: char| !c.is_alphanumeric() && !"_.-/".contains(c))?);
-    Some((name, skip_spaces(rest).strip_prefix('=')?)).filter(|_| !name.is_empty())
+    let value = skip_spaces(rest).strip_prefix('=')?;
+    (!name.is_empty()).then_some((name, value))
 }
 
 /// Whether `text`, which follows a `$`, is a variable or a command for Compose or a shell.

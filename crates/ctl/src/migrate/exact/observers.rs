@@ -146,7 +146,7 @@ impl Observer {
 
     /// Keeps a stream open to the member for as long as it serves one.
     async fn hold_stream(&self) -> Infallible {
-        let Some(client) = &self.client else { return std::future::pending().await };
+        let Some(client) = &self.client else { std::future::pending().await };
         loop {
             if let Ok(session) = client.session_at(0).await {
                 self.is_held.set(true);

@@ -492,7 +492,7 @@ impl Copy {
             let (cursor, mut elements) = page(piece);
             if kind == "zset" {
                 // Swap the pairs: ZSCAN returns the member first, but ZADD takes the score first.
-                elements.chunks_exact_mut(2).for_each(|pair| pair.swap(0, 1));
+                elements.as_chunks_mut::<2>().0.iter_mut().for_each(|pair| pair.swap(0, 1));
             }
             let mut expiring = Vec::new();
             if kind == "hash" {

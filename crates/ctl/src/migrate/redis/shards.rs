@@ -40,7 +40,7 @@ pub(super) async fn connect(
     let says = |line: &[u8]| info.split(|byte| b"\r\n".contains(byte)).any(|it| it == line);
     let hello = replies.next().map(Reply::strings).unwrap_or_default();
     let is_cluster = says(b"cluster_enabled:1")
-        || hello.chunks_exact(2).any(|pair| pair[0] == b"mode" && pair[1] == b"cluster");
+        || hello.as_chunks::<2>().0.iter().any(|pair| pair[0] == b"mode" && pair[1] == b"cluster");
     if !is_cluster {
         if says(b"master_link_status:down") {
             return Err(Error::General(format!(

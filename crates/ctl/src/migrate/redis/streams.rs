@@ -141,7 +141,7 @@ async fn pending(
 /// The value of `name` in a reply that alternates names and values.
 fn field(reply: &Reply, name: &str) -> Reply {
     let Reply::Array(parts) = reply else { return Reply::Nil };
-    let found = parts.chunks_exact(2).find(|pair| pair[0].text() == name);
+    let found = parts.as_chunks::<2>().0.iter().find(|pair| pair[0].text() == name);
     found.map_or(Reply::Nil, |pair| pair[1].clone())
 }
 

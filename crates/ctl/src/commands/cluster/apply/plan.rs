@@ -225,8 +225,7 @@ fn member_at<'m>(
         Vec::from_iter(candidates().filter(|member| {
             let urls = member.peer_urls.iter().map(|url| host_of(url));
             // A name says nothing about a machine that waits: it may be the successor at another address.
-            let name =
-                Some(member.name.clone()).filter(|_| !matches!(host.found, Found::Waiting(_)));
+            let name = (!matches!(host.found, Found::Waiting(_))).then(|| member.name.clone());
             urls.chain(name).any(|it| is_match(&it, &host.name))
         }))
     };

@@ -66,7 +66,7 @@ impl<'a> Objects<'a> {
         match self.args.values {
             Values::Random => rng.fill(&mut value),
             Values::Text => {
-                for line in value.chunks_exact_mut(LINE_SHARED_BYTES + LINE_OWN_BYTES) {
+                for line in value.as_chunks_mut::<{ LINE_SHARED_BYTES + LINE_OWN_BYTES }>().0 {
                     let own = &mut line[LINE_SHARED_BYTES..];
                     rng.fill(own);
                     own.iter_mut().for_each(|byte| *byte = b'a' + *byte % 16);
