@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the other platforms from Linux on x86-64. Installs the toolchains, which needs micromamba and apt-get.
+# Checks the other platforms from Linux on x86-64. Installs the toolchains, which needs rustup, micromamba and apt-get.
 #
 #   tests/platforms.sh [CHECK...]    all checks by default
 #
@@ -13,31 +13,15 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=tests/tools.sh
 . tests/tools.sh
 
-# A release for which conda-forge has the standard libraries of all three targets. They work only with its compiler.
-rust_version=1.94.0
-# What dependencies use of Rust 1.95, and that release has only as unstable features.
-rust_features=atomic_try_update,cfg_select,ptr_as_ref_unchecked
-rust=$tools/rust-$rust_version
 macos=aarch64-apple-darwin windows=x86_64-pc-windows-msvc arm64=aarch64-unknown-linux-gnu
 profile=${QUORATE_PROFILE:-optimized}
 out=$(realpath -m "${CARGO_TARGET_DIR:-target}/platforms")
 mkdir -p "$out"
 
-need_rust() {
-    [ ! -e "$rust/installed" ] || return 0
-    echo "installing Rust $rust_version" >&2
-    rm -rf "$rust"
-    # The dependencies would add another C compiler.
-    micromamba create --quiet --yes --no-deps --prefix "$rust" --channel conda-forge "rust=$rust_version" \
-        rust-std-{x86_64-unknown-linux-gnu,"$macos","$windows","$arm64"}="$rust_version" >&2
-    touch "$rust/installed"
-}
-
+# Runs the cargo command in the other words for the target $1.
 cross_cargo() {
-    need_rust
-    write_wrapper rustc env RUSTC_BOOTSTRAP=1 "$rust/bin/rustc" \
-        -Zallow-features="$rust_features" -Zcrate-attr="feature($rust_features)"
-    RUSTC=$out/rustc CARGO_INCREMENTAL=0 cargo "$@" --locked --ignore-rust-version --target-dir="$out"
+    rustup target add "$1"
+    CARGO_INCREMENTAL=0 cargo "${@:2}" --locked --target="$1" --target-dir="$out"
 }
 
 # Writes the program $out/$1, which appends its arguments to the command in the other words.
@@ -54,7 +38,7 @@ check() {
     write_wrapper llvm-ar zig ar
     local -x "CC_${1//-/_}=$out/$2-cc" "AR_${1//-/_}=$out/llvm-ar" CRATE_CC_NO_DEFAULTS=1 RUSTFLAGS=-Dwarnings
     local -x ZIG_GLOBAL_CACHE_DIR=$out/zig ZIG_LOCAL_CACHE_DIR=$out/zig
-    cross_cargo check --keep-going --all-features --target="$1" "${@:3}"
+    cross_cargo "$1" check --keep-going --all-features "${@:3}"
     tests/report.sh ran 1
 }
 
@@ -74,7 +58,7 @@ check_arm64() {
     [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || apt_get install --no-install-recommends libc6-dev-arm64-cross
     need_debian qemu-aarch64 qemu-user
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
-        cross_cargo build --target="$arm64" --profile="$profile" -p quorate
+        cross_cargo "$arm64" build --profile="$profile" -p quorate
     # With any other PATH, the server would execute itself again, without the emulator.
     write_wrapper quorate-arm64 env PATH=/nonexistent "$(command -v qemu-aarch64)" -cpu neoverse-n1 \
         -L /usr/aarch64-linux-gnu "$out/$arm64/${profile/#dev/debug}/quorate"
