@@ -217,11 +217,13 @@ impl Watches {
         ];
         let all =
             lists.into_iter().flat_map(|(watch, paths)| paths.iter().map(move |it| (watch, *it)));
+        // Any node may differ from what the client has seen, if that was lost.
+        let seen = if tree.has_skipped(request.relative_zxid) { -1 } else { request.relative_zxid };
         let mut events = Vec::new();
         for (watch, path) in all {
             let missed = match tree.read(caller, &Read::Exists { path, watch: false }) {
-                Ok(Response::Stat(stat)) => watch.missed(Some(&stat), request.relative_zxid),
-                Err(Code::NoNode) => watch.missed(None, request.relative_zxid),
+                Ok(Response::Stat(stat)) => watch.missed(Some(&stat), seen),
+                Err(Code::NoNode) => watch.missed(None, seen),
                 // Report no event, because the client may not read this node and must not learn what happened to it.
                 _ => None,
             };

@@ -28,6 +28,8 @@ const ACL_ENTRY_BYTES: usize = 100;
 /// A term's first zxid is the Unix time in milliseconds, shifted left by this many bits. With fewer than 1,024 changes
 /// per millisecond on average, that zxid exceeds all earlier zxids, even those that a restored backup lacks.
 const COMPACT_ZXID_SHIFT: u32 = 10;
+/// The number of terms whose skipped zxids are remembered.
+const SKIPS_REMEMBERED: usize = 16;
 /// The shift of release 0.3.0. A tree that has used it must keep it, because zxids never decrease.
 const WIDE_ZXID_SHIFT: u32 = 20;
 /// Compact zxids are below this number, up to which a double represents every integer.
@@ -191,7 +193,10 @@ impl Tree {
 
     fn start_term(&mut self, unix_ms: i64, shift: u32) {
         let unix_ms = unix_ms.clamp(0, UNIX_MS_MAX);
-        self.facts.zxid = self.facts.zxid.max(unix_ms << shift);
+        let before = self.facts.zxid;
+        self.facts.zxid = before.max(unix_ms << shift);
+        self.skipped_zxids.truncate(SKIPS_REMEMBERED - 1);
+        self.skipped_zxids.push_front(before + 1..self.facts.zxid);
         self.facts.term_ms = self.clock_ms;
         self.set_clock(unix_ms);
     }

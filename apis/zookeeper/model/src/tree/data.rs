@@ -1,6 +1,7 @@
 //! The data of the tree.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use quorate_data_model::{Meter, Stored};
 
@@ -17,6 +18,9 @@ use crate::notice::Notice;
 #[derive(Debug)]
 pub struct Tree {
     pub(super) facts: Facts,
+    /// The zxids that the most recent terms have skipped. They are not stored, because no command reads them, and
+    /// sessions reconnect within seconds.
+    pub(super) skipped_zxids: VecDeque<Range<i64>>,
     pub(super) nodes: Slab<PackedNode>,
     pub(super) acls: Acls,
     pub(super) sessions: Sessions,

@@ -33,6 +33,7 @@ impl Tree {
     fn underived(facts: Facts) -> Tree {
         let mut tree = Tree {
             facts,
+            skipped_zxids: Default::default(),
             nodes: Slab::default(),
             acls: Acls::default(),
             sessions: Sessions::default(),

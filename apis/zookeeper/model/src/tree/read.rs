@@ -32,6 +32,11 @@ impl Tree {
         self.facts.zxid
     }
 
+    /// Whether a recent term has skipped `zxid`. A client that has seen it has seen writes that a recovery has dropped.
+    pub(crate) fn has_skipped(&self, zxid: i64) -> bool {
+        self.skipped_zxids.iter().any(|skipped| skipped.contains(&zxid))
+    }
+
     /// Answers a request that reads.
     ///
     /// The response borrows node data from the tree, so that the data can be encoded without a copy. A list of

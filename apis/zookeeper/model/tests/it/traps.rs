@@ -129,6 +129,20 @@ fn each_change_has_its_events_in_order() {
 }
 
 #[test]
+fn restored_watch_fires_if_the_client_has_seen_a_write_that_was_lost() {
+    let mut member = Member::default();
+    let caller = member.connect();
+    member.write(&caller, create("/a")).unwrap();
+    let last = member.tree.zxid();
+    member.entry(&[Command::StartCompactTerm { unix_ms: 1_800_000_000_000 }]);
+    let missed = |relative_zxid| {
+        let request = SetWatches { relative_zxid, data: vec!["/a"], ..SetWatches::default() };
+        Watches::default().restore(1, &caller, &request, &member.tree).len()
+    };
+    assert_eq!([last, last + 1, member.tree.zxid()].map(missed), [0, 1, 0]);
+}
+
+#[test]
 fn watches_are_restored_against_the_last_zxid_that_the_client_saw() {
     let mut member = Member::default();
     let mut watches = Watches::default();
