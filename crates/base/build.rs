@@ -28,9 +28,9 @@ fn commit() -> Option<String> {
         // Cargo needs no git program. Its checkouts never change, and are named after their commits.
         return head().or_else(|| Some(root.file_name()?.to_str()?.to_owned()));
     }
-    // `PROFILE` is also "release" for the long tests, so take the profile from `TARGET/PROFILE/build/PACKAGE/out`.
+    // `PROFILE` is also "release" for the long tests, so take the profile from `TARGET/PROFILE/build/PACKAGE/HASH/out`.
     let out = PathBuf::from(env::var_os("OUT_DIR")?);
-    let profile = out.ancestors().nth(3)?;
+    let profile = out.ancestors().nth(4)?;
     if !profile.ends_with("release") && !profile.ends_with("dist") {
         return None;
     }

@@ -36,14 +36,14 @@ const FILES: [(&str, &str); 17] = [
     ("log/a b.rs", ""),
     ("client/lib.rs", ""),
     ("store/input", ""),
-    ("debug/build/the-store-5/output", "cargo::rerun-if-changed=input\n"),
-    ("debug/deps/server-1", ""),
-    ("debug/deps/server-1.d", "server-1: main.rs\n\nmain.rs:\n"),
-    ("debug/deps/server-2.d", "server-2: main.rs tests.rs\n\nmain.rs:\ntests.rs:\n"),
-    ("debug/deps/libthe_log-3.rlib", ""),
-    ("debug/deps/the_log-3.d", "log/a\\ b.rs:\n"),
-    ("debug/deps/libthe_client-4.rlib", ""),
-    ("debug/deps/the_client-4.d", "client/lib.rs:\n"),
+    ("debug/build/the-store/5/run/stdout", "cargo::rerun-if-changed=input\n"),
+    ("debug/build/server/1/out/server", "the program"),
+    ("debug/build/server/1/out/server.d", "server-1: main.rs\n\nmain.rs:\n"),
+    ("debug/build/server/2/out/server-2.d", "server-2: main.rs tests.rs\n\nmain.rs:\ntests.rs:\n"),
+    ("debug/build/the-log/3/out/libthe_log-3.rlib", ""),
+    ("debug/build/the-log/3/out/the_log-3.d", "log/a\\ b.rs:\n"),
+    ("debug/build/the-client/4/out/libthe_client-4.rlib", ""),
+    ("debug/build/the-client/4/out/the_client-4.d", "client/lib.rs:\n"),
 ];
 
 #[test]
@@ -59,7 +59,7 @@ fn only_a_changed_source_of_the_program_makes_it_stale() {
         fs::write(path(file), content).unwrap();
         touch(file, 1000);
     }
-    fs::hard_link(path("debug/deps/server-1"), path("debug/server")).unwrap();
+    fs::hard_link(path("debug/build/server/1/out/server"), path("debug/server")).unwrap();
     let newer = || newer_source(&path("debug/server"), workspace.path(), Path::new("."));
     assert_eq!(newer(), None);
 

@@ -27,7 +27,10 @@ pub fn quoratectl() -> &'static Path {
 /// Cargo's output directory for the profile of this test, such as `target/debug`.
 pub fn directory() -> PathBuf {
     let test = env::current_exe().expect("a test knows its path");
-    test.ancestors().nth(2).expect("cargo puts tests into PROFILE/deps").to_owned()
+    test.ancestors()
+        .nth(5)
+        .expect("cargo puts tests into PROFILE/build/PACKAGE/HASH/out")
+        .to_owned()
 }
 
 /// The path in `variable`, or else the program `name` of the package in the directory `package`.

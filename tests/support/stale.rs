@@ -1,6 +1,6 @@
 //! Detects that a program is older than its sources.
 //!
-//! The sources come from the dep-info files that rustc writes to `deps/`. A listing of the source directories would also
+//! The sources come from the dep-info files that rustc writes beside each build. A listing of the source directories would also
 //! have unit tests and the code of other platforms, and after an edit of those, no build would renew the program.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub fn newer_source(program: &Path, workspace: &Path, package: &Path) -> Option<
     })
 }
 
-/// The directories of packages, by the names of their crates.
+/// The directories of packages, by their names.
 type Packages = BTreeMap<String, PathBuf>;
 
 /// The package in the directory `package`, and the workspace's packages that it depends on.
@@ -40,7 +40,7 @@ fn packages(workspace: &Path, package: &Path) -> Packages {
     while let Some(package) = pending.pop() {
         let manifest = manifest(&package);
         let name = text_after(&manifest, "\nname = \"").expect("a package has a name");
-        if packages.insert(name.replace('-', "_"), package).is_some() {
+        if packages.insert(name.to_owned(), package).is_some() {
             continue;
         }
         let dependencies = manifest.split("\n[dependencies]\n").nth(1).unwrap_or_default();
@@ -58,27 +58,33 @@ fn text_after<'t>(text: &'t str, opening: &str) -> Option<&'t str> {
     text.split_once(opening)?.1.split('"').next()
 }
 
+/// The paths in `directory`, if it exists.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The directories of all builds of the package `name`, in the profile of `program`.
+fn builds(program: &Path, name: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(&program.with_file_name("build").join(name))
+}
+
 /// The files from which `program` and the libraries of `packages` were compiled.
 fn compiled_files(program: &Path, packages: &Packages) -> BTreeSet<PathBuf> {
     let size = |path: &Path| fs::metadata(path).map(|file| file.len()).ok();
-    let deps = program.with_file_name("deps");
+    let has_extension = |file: &Path, extension| file.extension().is_some_and(|it| it == extension);
     let mut sources = BTreeSet::new();
-    for entry in fs::read_dir(&deps).into_iter().flatten().flatten() {
-        // Each build of a crate has a file `NAME-HASH.d`.
-        let file = entry.file_name();
-        let Some(build) = file.to_str().and_then(|file| file.strip_suffix(".d")) else { continue };
-        if !build.rsplit_once('-').is_some_and(|(name, _)| packages.contains_key(name)) {
+    for build in packages.keys().flat_map(|name| builds(program, name)) {
+        let outputs = Vec::from_iter(entries(&build.join("out")));
+        // Skip the builds of tests. The program is a link to its build, or a copy of it.
+        if !outputs.iter().any(|file| has_extension(file, "rlib") || size(file) == size(program)) {
             continue;
         }
-        // Skip the builds of unit tests. The program is a link to its build in `deps/`, or a copy of it.
-        let is_library = deps.join(format!("lib{build}.rlib")).exists();
-        if !is_library && size(&deps.join(build)) != size(program) {
-            continue;
+        for dep_info in outputs.iter().filter(|file| has_extension(file, "d")) {
+            // The file has the syntax of make, with an empty rule for each source.
+            let rules = fs::read_to_string(dep_info).unwrap_or_default();
+            let files = rules.lines().filter_map(|line| line.strip_suffix(':'));
+            sources.extend(files.map(|file| PathBuf::from(file.replace("\\ ", " "))));
         }
-        // The file has the syntax of make, with an empty rule for each source.
-        let rules = fs::read_to_string(entry.path()).unwrap_or_default();
-        let files = rules.lines().filter_map(|line| line.strip_suffix(':'));
-        sources.extend(files.map(|file| PathBuf::from(file.replace("\\ ", " "))));
     }
     sources
 }
@@ -86,14 +92,12 @@ fn compiled_files(program: &Path, packages: &Packages) -> BTreeSet<PathBuf> {
 /// The files that the build scripts of `packages` read, such as the patch of Lua.
 fn build_script_inputs(program: &Path, packages: &Packages) -> BTreeSet<PathBuf> {
     let mut inputs = BTreeSet::new();
-    for entry in fs::read_dir(program.with_file_name("build")).into_iter().flatten().flatten() {
-        // Each run of a build script has a directory `PACKAGE-HASH`.
-        let run = entry.file_name();
-        let Some((name, _)) = run.to_str().and_then(|run| run.rsplit_once('-')) else { continue };
-        let Some(package) = packages.get(&name.replace('-', "_")) else { continue };
-        let output = fs::read_to_string(entry.path().join("output")).unwrap_or_default();
-        let files = output.lines().filter_map(|line| line.split_once(":rerun-if-changed="));
-        inputs.extend(files.map(|(_, file)| package.join(file)));
+    for (name, package) in packages {
+        for build in builds(program, name) {
+            let output = fs::read_to_string(build.join("run/stdout")).unwrap_or_default();
+            let files = output.lines().filter_map(|line| line.split_once(":rerun-if-changed="));
+            inputs.extend(files.map(|(_, file)| package.join(file)));
+        }
     }
     inputs
 }
