@@ -115,7 +115,7 @@ fn count(store: &SledBackend, prefix: u8) -> u64 {
 #[ignore = "slow"]
 fn removals_return_space_on_a_full_disk() {
     const PAIRS: u64 = 10 * PER_MIB;
-    for (prefix, tenths) in *b"kv".into_iter().flat_map(|it| [(it, 2), (it, 6), (it, 10)]) {
+    for (prefix, tenths) in b"kv".iter().flat_map(|&it| [(it, 2), (it, 6), (it, 10)]) {
         let disk = SmallDisk::new();
         let store = disk.open();
         store.commit(puts(prefix, 0..PAIRS)).unwrap();

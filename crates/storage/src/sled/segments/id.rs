@@ -147,7 +147,7 @@ mod tests {
         let prefixes =
             [0b00, 0b10, 0b11].map(|code: u128| Id(code << 126 | 5 << 64).key().to_vec());
         let key = |prefix: u8| [&[prefix][..], &5_u64.to_be_bytes(), &[0; 4]].concat();
-        assert_eq!(prefixes, *b"kld".map(key));
+        assert_eq!(prefixes, b"kld".map(key));
     }
 
     #[test]
