@@ -1,5 +1,5 @@
 // Builds the console into dist/, which the server embeds, or with --check into node_modules/.dist/.
-// With --tests, builds the unit tests into node_modules/.tests/.
+// With --tests, builds the unit tests into ../target/console-tests/, because `node --test` skips node_modules/.
 import { copyFile, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { build } from "esbuild";
 
@@ -14,7 +14,7 @@ const common = {
 const bundled = ["preact", "@preact/signals", "@preact/signals-core", "diff", "yaml"];
 
 async function buildTests() {
-  await rm("node_modules/.tests", { recursive: true, force: true });
+  await rm("../target/console-tests", { recursive: true, force: true });
   const entryPoints = ["test/*.test.ts"];
   // Test the same build of the library that the page has.
   const alias = { yaml: "./node_modules/yaml/browser/index.js" };
@@ -22,9 +22,9 @@ async function buildTests() {
     ...common,
     entryPoints,
     alias,
-    outdir: "node_modules/.tests",
+    outdir: "../target/console-tests",
     platform: "node",
-    target: "node20",
+    target: "node26",
   });
 }
 

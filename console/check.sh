@@ -7,7 +7,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
-command -v npm >/dev/null || { echo 'there is no npm; install Node.js 20 or later' >&2; exit 1; }
+command -v npm >/dev/null || { echo 'there is no npm; install Node.js 26 or later' >&2; exit 1; }
 npm ci --silent --ignore-scripts
 npm run --silent check
 npm test --silent
