@@ -17,5 +17,5 @@ static int poll_until(struct pollfd *files, int count, int64_t deadline) {
     int64_t left = deadline - now();
     if (left < 0) left = 0;
     struct timespec timeout = {left / SECOND, left % SECOND};
-    return ppoll(files, count, deadline == NEVER ? NULL : &timeout, NULL);
+    return ppoll(files, count, deadline == NEVER ? nullptr : &timeout, nullptr);
 }

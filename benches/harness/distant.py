@@ -26,7 +26,8 @@ def build_tools() -> tempfile.TemporaryDirectory:
     directory = tempfile.TemporaryDirectory(prefix="distance-")
     for name in ("slow_disk", "slow_link"):
         source = Path(__file__).with_name(f"{name}.c")
-        subprocess.run(["cc", "-O2", "-Wall", "-Wextra", "-o", Path(directory.name, name), source], check=True)
+        program = Path(directory.name, name)
+        subprocess.run(["cc", "-std=gnu23", "-O2", "-Wall", "-Wextra", "-o", program, source], check=True)
     return directory
 
 

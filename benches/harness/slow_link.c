@@ -7,7 +7,6 @@
 #include <err.h>
 #include <errno.h>
 #include <netinet/tcp.h>
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
@@ -59,7 +58,7 @@ static void disconnect(int first, bool reset) {
 }
 
 static void accept_connection(int listener, struct sockaddr_in target) {
-    int pair[] = {accept(listener, NULL, NULL), socket(AF_INET, SOCK_STREAM, 0)};
+    int pair[] = {accept(listener, nullptr, nullptr), socket(AF_INET, SOCK_STREAM, 0)};
     for (int i = 0; i < 2; i++) {
         setsockopt(pair[i], IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
         sides[count++] = (struct side){.socket = pair[i]};

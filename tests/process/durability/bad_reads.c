@@ -17,7 +17,7 @@
 static int is_value_file(int file) {
     char link[64], path[PATH_MAX] = {0};
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
-    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/values/") != NULL;
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/values/") != nullptr;
 }
 
 static const char *fault(char path[PATH_MAX], const char *name) {

@@ -30,20 +30,20 @@ static struct page *page = &untouched;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
 /* The linker's tables are complete before any constructor runs, and the member reads no clock earlier. */
-__attribute__((constructor)) static void find_page(void) {
+[[gnu::constructor]] static void find_page(void) {
     real_clock_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     const char *path = getenv("QUORATE_INTERPOSE");
-    int file = path == NULL ? -1 : open(path, O_RDWR | O_CLOEXEC);
+    int file = path == nullptr ? -1 : open(path, O_RDWR | O_CLOEXEC);
     if (file < 0)
         return;
-    void *mapped = mmap(NULL, sizeof(struct page), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    void *mapped = mmap(nullptr, sizeof(struct page), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     close(file);
     if (mapped != MAP_FAILED)
         page = mapped;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
-    int result = real_clock_gettime != NULL ? real_clock_gettime(clock, now)
+    int result = real_clock_gettime != nullptr ? real_clock_gettime(clock, now)
                                             : (int)syscall(SYS_clock_gettime, clock, now);
     if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
         int64_t all = now->tv_sec * SECOND + now->tv_nsec + page->clock_off;
@@ -69,7 +69,7 @@ int gettimeofday(struct timeval *restrict now, void *restrict zone) {
 time_t time(time_t *copy) {
     struct timespec precise;
     clock_gettime(CLOCK_REALTIME, &precise);
-    if (copy != NULL)
+    if (copy != nullptr)
         *copy = precise.tv_sec;
     return precise.tv_sec;
 }
@@ -79,7 +79,7 @@ static void wait_for_disk(void) {
     if (longer > 0) {
         page->slow_flushes++;
         struct timespec pause = {longer / SECOND, longer % SECOND};
-        nanosleep(&pause, NULL);
+        nanosleep(&pause, nullptr);
     }
 }
 

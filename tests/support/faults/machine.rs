@@ -54,7 +54,7 @@ pub fn compile(dir: &Path, name: &str, source: &str, flags: &[&str]) -> PathBuf 
     let from = dir.join(format!("{name}.c"));
     let to = dir.join(name);
     fs::write(&from, source).expect("write a source file");
-    let mut words = vec![OsStr::new("cc"), OsStr::new("-O2"), OsStr::new("-Wall")];
+    let mut words = Vec::from(["cc", "-std=gnu23", "-O2", "-Wall"].map(OsStr::new));
     words.extend(flags.iter().map(OsStr::new));
     words.extend([OsStr::new("-o"), to.as_os_str(), from.as_os_str()]);
     run(&words).expect("the C compiler that links Rust programs");

@@ -61,7 +61,7 @@ static void push(const unsigned char *data, size_t bytes, int64_t due) {
     if (count == PACKETS_MAX)
         return; /* A full queue loses packets, as a router does. */
     struct packet *packet = malloc(sizeof *packet);
-    if (packet == NULL)
+    if (packet == nullptr)
         return;
     packet->due = due;
     packet->bytes = bytes;
@@ -129,9 +129,9 @@ int main(int argc, char **argv) {
     }
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     int64_t delay = atoll(argv[3]) * 1000;
-    uint64_t jitter = strtoull(argv[4], NULL, 10) * 1000;
-    uint64_t lost = strtoull(argv[5], NULL, 10), twice = strtoull(argv[6], NULL, 10);
-    chance = strtoull(argv[7], NULL, 10) | 1;
+    uint64_t jitter = strtoull(argv[4], nullptr, 10) * 1000;
+    uint64_t lost = strtoull(argv[5], nullptr, 10), twice = strtoull(argv[6], nullptr, 10);
+    chance = strtoull(argv[7], nullptr, 10) | 1;
     int tunnel = open_tunnel(argv[1]), out = open_out(argv[2]);
     printf("ready\n");
     fflush(stdout);
@@ -146,7 +146,7 @@ int main(int argc, char **argv) {
         if (count > 0 && waiting[0]->due - now < 1000000000LL)
             pause = (struct timespec){0, waiting[0]->due - now};
         struct pollfd ready = {.fd = tunnel, .events = POLLIN};
-        if (ppoll(&ready, 1, &pause, NULL) <= 0)
+        if (ppoll(&ready, 1, &pause, nullptr) <= 0)
             continue;
         unsigned char data[BYTES_MAX];
         ssize_t bytes;

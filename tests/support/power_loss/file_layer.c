@@ -53,7 +53,7 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 static uint64_t sync_number;
 
-#define REAL(name) ((__typeof__(&name))real(#name))
+#define REAL(name) ((typeof(&name))real(#name))
 
 static void *real(const char *name) { return dlsym(RTLD_NEXT, name); }
 
@@ -119,23 +119,23 @@ static void note(enum kind kind, uint64_t file, uint64_t a, const char *path, co
     errno = saved;
 }
 
-static void unknown(const char *call) { note(UNKNOWN, 0, 0, call, NULL, 0); }
+static void unknown(const char *call) { note(UNKNOWN, 0, 0, call, nullptr, 0); }
 
 // ---- files
 
 static int open_at(int dir, const char *name, int flags, mode_t mode) {
     char path[PATH_MAX];
-    __typeof__(&openat64) call = REAL(openat64);
+    typeof(&openat64) call = REAL(openat64);
     if (!full_path(dir, name, path) || !(flags & (O_CREAT | O_TRUNC)) || (flags & O_TMPFILE) == O_TMPFILE)
         return call(dir, name, flags, mode);
     pthread_mutex_lock(&lock);
     struct stat about;
     int saved = errno, existed = stat(path, &about) == 0;
     errno = saved;
-    if (existed && (flags & O_TRUNC) && about.st_size > 0) note(SIZE, about.st_ino, 0, NULL, NULL, 0);
+    if (existed && (flags & O_TRUNC) && about.st_size > 0) note(SIZE, about.st_ino, 0, nullptr, nullptr, 0);
     int fd = call(dir, name, flags, mode);
-    if (fd < 0 && existed && (flags & O_TRUNC) && about.st_size > 0) note(FAILED, 0, 0, NULL, NULL, 0);
-    if (fd >= 0 && !existed && fstat(fd, &about) == 0) note(CREATE, about.st_ino, 0, path, NULL, 0);
+    if (fd < 0 && existed && (flags & O_TRUNC) && about.st_size > 0) note(FAILED, 0, 0, nullptr, nullptr, 0);
+    if (fd >= 0 && !existed && fstat(fd, &about) == 0) note(CREATE, about.st_ino, 0, path, nullptr, 0);
     if (flags & (O_DSYNC | O_SYNC)) unknown("open with O_SYNC");
     pthread_mutex_unlock(&lock);
     return fd;
@@ -185,9 +185,9 @@ static ssize_t write_at(int fd, const void *data, size_t bytes, off_t offset) {
         int appends = fcntl(fd, F_GETFL) & O_APPEND;
         at = appends ? (fstat(fd, &about), about.st_size) : lseek(fd, 0, SEEK_CUR);
     }
-    note(WRITE, about.st_ino, at, NULL, data, bytes);
+    note(WRITE, about.st_ino, at, nullptr, data, bytes);
     ssize_t done = offset < 0 ? REAL(write)(fd, data, bytes) : REAL(pwrite64)(fd, data, bytes, offset);
-    if (done != (ssize_t)bytes) note(FAILED, 0, done < 0 ? 0 : done, NULL, NULL, 0);
+    if (done != (ssize_t)bytes) note(FAILED, 0, done < 0 ? 0 : done, nullptr, nullptr, 0);
     pthread_mutex_unlock(&lock);
     return done;
 }
@@ -217,9 +217,9 @@ static int set_size(int fd, off_t size) {
     struct stat about;
     if (!is_ours(fd, path, &about)) return REAL(ftruncate64)(fd, size);
     pthread_mutex_lock(&lock);
-    note(SIZE, about.st_ino, size, NULL, NULL, 0);
+    note(SIZE, about.st_ino, size, nullptr, nullptr, 0);
     int done = REAL(ftruncate64)(fd, size);
-    if (done) note(FAILED, 0, 0, NULL, NULL, 0);
+    if (done) note(FAILED, 0, 0, nullptr, nullptr, 0);
     pthread_mutex_unlock(&lock);
     return done;
 }
@@ -239,11 +239,11 @@ int fallocate64(int fd, int mode, off64_t at, off64_t bytes) {
     if (zeroed > 0) {
         void *zeros = calloc(zeroed, 1);
         if (!zeros) abort();
-        note(WRITE, about.st_ino, at, NULL, zeros, zeroed);
+        note(WRITE, about.st_ino, at, nullptr, zeros, zeroed);
         free(zeros);
     }
     int done = REAL(fallocate64)(fd, mode, at, bytes);
-    if (done && zeroed > 0) note(FAILED, 0, 0, NULL, NULL, 0);
+    if (done && zeroed > 0) note(FAILED, 0, 0, nullptr, nullptr, 0);
     pthread_mutex_unlock(&lock);
     return done;
 }
@@ -259,11 +259,11 @@ static int sync_fd(int fd, int (*call)(int)) {
     int is_dir = S_ISDIR(about.st_mode);
     pthread_mutex_lock(&lock);
     uint64_t number = ++sync_number, random = number * 6364136223846793005u ^ (number << 13);
-    note(SYNC_BEGIN, is_dir ? 0 : about.st_ino, number, is_dir ? path : NULL, NULL, 0);
+    note(SYNC_BEGIN, is_dir ? 0 : about.st_ino, number, is_dir ? path : nullptr, nullptr, 0);
     pthread_mutex_unlock(&lock);
     if (sync_us) usleep((random >> 33) % sync_us);
     pthread_mutex_lock(&lock);
-    note(SYNC_END, 0, number, NULL, NULL, 0);
+    note(SYNC_END, 0, number, nullptr, nullptr, 0);
     pthread_mutex_unlock(&lock);
     return 0;
 }
@@ -285,7 +285,7 @@ int sync_file_range(int fd, off64_t at, off64_t bytes, unsigned flags) {
         pthread_mutex_lock(&lock);                              \
         note(kind, 0, 0, path, data, bytes);                    \
         int done = call;                                        \
-        if (done) note(FAILED, 0, 0, NULL, NULL, 0);            \
+        if (done) note(FAILED, 0, 0, nullptr, nullptr, 0);      \
         pthread_mutex_unlock(&lock);                            \
         return done;                                            \
     } while (0)
@@ -317,7 +317,7 @@ int unlinkat(int dir, const char *name, int flags) {
     char path[PATH_MAX];
     if (!full_path(dir, name, path)) return REAL(unlinkat)(dir, name, flags);
     enum kind kind = flags & AT_REMOVEDIR ? REMOVE_DIR : UNLINK;
-    CHANGE(kind, path, NULL, 0, REAL(unlinkat)(dir, name, flags));
+    CHANGE(kind, path, nullptr, 0, REAL(unlinkat)(dir, name, flags));
 }
 
 int unlink(const char *name) { return unlinkat(AT_FDCWD, name, 0); }
@@ -330,7 +330,7 @@ int remove(const char *name) {
 int mkdirat(int dir, const char *name, mode_t mode) {
     char path[PATH_MAX];
     if (!full_path(dir, name, path)) return REAL(mkdirat)(dir, name, mode);
-    CHANGE(MAKE_DIR, path, NULL, 0, REAL(mkdirat)(dir, name, mode));
+    CHANGE(MAKE_DIR, path, nullptr, 0, REAL(mkdirat)(dir, name, mode));
 }
 
 int mkdir(const char *name, mode_t mode) { return mkdirat(AT_FDCWD, name, mode); }

@@ -148,7 +148,8 @@ fn layer() -> &'static Path {
         let unfinished = dir.join(format!("file_layer.{}.so", std::process::id()));
         let source = crate::repository().join("tests/support/power_loss/file_layer.c");
         let mut compiler = Command::new("cc");
-        compiler.args(["-O1", "-Wall", "-Werror", "-shared", "-fPIC", "-o"]).arg(&unfinished);
+        compiler.args(["-std=gnu23", "-O1", "-Wall", "-Werror", "-shared", "-fPIC"]);
+        compiler.arg("-o").arg(&unfinished);
         let output = compiler.arg(&source).args(["-ldl", "-lpthread"]).output();
         let output = output.expect("Rust links with cc, so it is there");
         let said = output.stderr.escape_ascii();
