@@ -61,7 +61,7 @@ if select_new shell && need need_debian shellcheck shellcheck; then
     shellcheck --external-sources "${files[@]}"
 fi
 
-if select_new python && need need_python ruff ruff==0.17.8; then
+if select_new python && need need_python ruff ruff==0.17.9; then
     ruff check --no-cache "${files[@]}"
 fi
 if [ ${#product_files[@]} -gt 0 ] && need need_python mypy mypy==2.5.0; then
@@ -87,12 +87,12 @@ fi
 if select_new java && need need_debian javac default-jdk-headless && need need_debian mvn maven; then
     classpath=
     for project in oracle zookeeper/curator; do
-        mvn -q -B -f "tests/interop/$project/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+        mvn -q -B -f "tests/interop/$project/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
             -Dmdep.outputFile="$PWD/target/java/classpath"
         classpath+=$(cat target/java/classpath):
     done
     # The excluded warnings are about ZooKeeper's own files.
-    javac -Xlint:all,-classfile,-path -Werror -cp "${classpath%:}" -d target/java "${files[@]}"
+    javac --release 25 -Xlint:all,-classfile,-path -Werror -cp "${classpath%:}" -d target/java "${files[@]}"
 fi
 
 # Applies Biome's recommended rules to copies of $files in the directory $1, because Biome rejects a tree with a nested

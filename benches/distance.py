@@ -7,7 +7,7 @@ Prints each run to stderr, then a Markdown table. --write puts the figures of th
 docs/benchmarks.md, which explains the method. Further servers, such as the previous release, are only printed.
 
 Servers use free loopback ports and temporary directories, and are stopped at the end, also on Ctrl-C. Needs Linux 5.19,
-Python 3.11 and cc.
+Python 3.15 and cc.
 """
 
 import argparse

@@ -51,7 +51,7 @@ start() {
 install_zookeeper() {
     command -v java >/dev/null && command -v mvn >/dev/null &&
         mvn -q -B -Dstyle.color=never -f "$here/interop/oracle/pom.xml" \
-            org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath -Dmdep.outputFile="$scratch/classpath"
+            org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile="$scratch/classpath"
 }
 
 # Starts a ZooKeeper on port $1, with the settings that apis/zookeeper/model/tests/it/oracle.rs requires.

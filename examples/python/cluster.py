@@ -39,7 +39,7 @@ class Connection:
         attempts = self.run(lambda channel: getattr(stub(channel), method)(request, metadata=metadata))
         try:
             return await asyncio.wait_for(attempts, timeout)
-        except asyncio.TimeoutError:  # noqa: UP041 (not the built-in one in Python 3.10)
+        except TimeoutError:
             raise CallError("timed out") from None
 
     async def run(self, send: Callable[[grpc.aio.Channel], Awaitable[Any]]) -> Any:

@@ -1,6 +1,6 @@
 # /// script
-# requires-python = ">=3.10"
-# dependencies = ["grpcio==1.85.1", "grpcio-tools==1.85.1"]
+# requires-python = ">=3.15"
+# dependencies = ["grpcio==1.86.1", "grpcio-tools==1.86.1"]
 # ///
 """Plain gRPC, without a client library: increments a counter with a compare-and-swap.
 

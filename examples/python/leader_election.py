@@ -1,6 +1,6 @@
 # /// script
-# requires-python = ">=3.10"
-# dependencies = ["grpcio==1.85.1", "grpcio-tools==1.85.1"]
+# requires-python = ">=3.15"
+# dependencies = ["grpcio==1.86.1", "grpcio-tools==1.86.1"]
 # ///
 """Leader election: of all running copies, only the leader writes reports. Start it in several terminals:
 

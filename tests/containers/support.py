@@ -9,13 +9,12 @@ import unittest
 from collections.abc import Callable
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TIMEOUT_SECONDS = 180
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 
 class CommandError(Exception):
@@ -32,7 +31,7 @@ def shell(script: str, stdin: str = "") -> str:
     return done.stdout
 
 
-def until(what: str, condition: Callable[[], T], interval_seconds: float = 0.5) -> T:
+def until[T](what: str, condition: Callable[[], T], interval_seconds: float = 0.5) -> T:
     """Polls until `condition` returns a true value. A failed command or connection counts as false."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     failure = None

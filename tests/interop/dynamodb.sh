@@ -19,7 +19,7 @@ trap 'stop_members; rm -rf "$scratch"' EXIT
 
 cp -r "$here"/dynamodb/* "$scratch"
 if ! python3 -m venv "$scratch/python" ||
-    ! "$scratch/python/bin/pip" install --quiet --disable-pip-version-check boto3==1.45.5; then
+    ! "$scratch/python/bin/pip" install --quiet --disable-pip-version-check boto3==1.45.15; then
     "$here/../report.sh" skipped 'interop dynamodb: cannot install boto3'
     exit 0
 fi

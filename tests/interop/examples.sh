@@ -27,7 +27,7 @@ languages=()
 for language in "$@"; do
     case $language in
         go) need_debian go golang-go && go -C examples/go mod download ;;
-        python) need_python uv uv==0.13.8 ;;
+        python) need_python uv uv==0.14.1 ;;
         rust) command -v cargo >/dev/null ;;
         *) echo "there are no examples in $language" >&2 && exit 2 ;;
     esac || { tests/report.sh skipped "interop examples: cannot install the tools for $language" && continue; }

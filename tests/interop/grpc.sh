@@ -12,7 +12,7 @@ repository=$PWD
 # shellcheck source=tests/interop/members.sh
 . tests/interop/members.sh
 
-grpcio_tools=grpcio-tools==1.85.1
+grpcio_tools=grpcio-tools==1.86.1
 if ! {
     need_conda grpcurl grpcurl=1.9 && need_conda protoc libprotobuf=7.35 &&
         need_conda protoc-gen-go protoc-gen-go=1.5 && need_python python-grpc-tools-protoc "$grpcio_tools" &&

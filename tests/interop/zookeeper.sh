@@ -62,7 +62,7 @@ logins() {
 
 if ! command -v java >/dev/null || ! command -v mvn >/dev/null ||
     ! mvn -q -B -Dstyle.color=never -f "$here/zookeeper/curator/pom.xml" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath -Dmdep.outputFile="$scratch/classpath"; then
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile="$scratch/classpath"; then
     logins
     "$here/../report.sh" skipped 'interop zookeeper: no java or no mvn, or cannot get Curator'
     exit 0

@@ -48,7 +48,7 @@ class Release:
     notes: str
 
     @staticmethod
-    def render(name: str, values: Object, chart: Path = CHART) -> "Release":
+    def render(name: str, values: Object, chart: Path = CHART) -> Release:
         release = json.loads(helm(values, "install", name, str(chart), "--dry-run=client", "--output=json"))
         objects = [it for it in yaml.safe_load_all(release["manifest"]) if it]
         return Release(objects, [yaml.safe_load(it["manifest"]) for it in release.get("hooks", [])], release["info"]["notes"])

@@ -10,7 +10,7 @@ if ! command -v java >/dev/null || ! command -v mvn >/dev/null; then
 fi
 mkdir -p "$folder"
 if ! cmp -s "$here/pom.xml" "$folder/pom.xml"; then
-    if ! mvn -q -B -Dstyle.color=never -f "$here/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+    if ! mvn -q -B -Dstyle.color=never -f "$here/pom.xml" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
         -Dmdep.outputFile="$folder/classpath"; then
         "$here/../../report.sh" skipped 'interop java: cannot get the packages of pom.xml'
         exit 77
