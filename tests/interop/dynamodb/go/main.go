@@ -101,8 +101,7 @@ func lock(client *dynamodb.Client, owner string) bool {
 		TableName: table, Item: item{"id": text("lock"), "holder": text(owner)},
 		ConditionExpression: aws.String("attribute_not_exists(id)"),
 	})
-	var refused *types.ConditionalCheckFailedException
-	if errors.As(err, &refused) {
+	if _, ok := errors.AsType[*types.ConditionalCheckFailedException](err); ok {
 		// An earlier attempt, whose response was lost, may have taken the lock.
 		holder, _ := read(client, "lock")["holder"].(*types.AttributeValueMemberS)
 		return holder != nil && holder.Value == owner
@@ -116,8 +115,7 @@ func unlock(client *dynamodb.Client, owner string) {
 		TableName: table, Key: item{"id": text("lock")}, ConditionExpression: aws.String("holder = :owner"),
 		ExpressionAttributeValues: item{":owner": text(owner)},
 	})
-	var refused *types.ConditionalCheckFailedException
-	if !errors.As(err, &refused) {
+	if _, ok := errors.AsType[*types.ConditionalCheckFailedException](err); !ok {
 		check(err)
 	}
 }
