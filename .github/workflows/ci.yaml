@@ -18,7 +18,7 @@ jobs:
         # The steps of `.ci/run all`.
         step: [format, lint, proto, docs, deny, console, test, slow, interop]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         # The scripts compare with earlier releases.
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup

@@ -14,7 +14,7 @@ jobs:
     container: buildpack-deps:jammy
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
@@ -30,7 +30,7 @@ jobs:
         run: for image in dist/*-image.tar; do mv "$image" "${image%-image.tar}-$(dpkg --print-architecture)-image.tar"; done
       - name: List the dependencies
         run: deploy/sbom.py >"dist/quorate-${GITHUB_REF_NAME#v}-linux-$(dpkg --print-architecture).cdx.json"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with: {name: "${{ matrix.runner }}", path: dist/quorate*}
   draft:
     needs: package
@@ -42,10 +42,10 @@ jobs:
       id-token: write
       attestations: write
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with: {merge-multiple: true}
       - run: sha256sum quorate* >SHA256SUMS
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with: {subject-path: "quorate*"}
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." quorate* SHA256SUMS
         env:
