@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use quorate_go_duration::{Error, parse_nanos};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Writes bytes as Go's `%q` does: a double-quoted string, unprintable parts escaped.
 pub(crate) fn quote(bytes: &[u8]) -> String {
@@ -44,14 +45,9 @@ fn quote_char(out: &mut String, c: char) {
 }
 
 /// Whether Go prints the character as itself.
-///
-/// This function relies on `str::escape_debug`, which uses the same table as Go. Unlike Go, `escape_debug` escapes
-/// apostrophes, so they are checked separately. It also escapes a combining mark at the start of a string, so a letter
-/// is put in front of the character.
 fn is_printable(c: char) -> bool {
-    let mut text = String::from("a");
-    text.push(c);
-    c == '\'' || text.escape_debug().nth(1) == Some(c)
+    use GeneralCategoryGroup::{Other, Separator};
+    c == ' ' || !matches!(c.general_category_group(), Other | Separator)
 }
 
 /// Parses a Go string literal at the start of `text`. Returns its bytes and the rest of the text.
