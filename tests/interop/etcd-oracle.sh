@@ -22,10 +22,12 @@ is_built() {
     [ -x "$folder/$1" ] && "$folder/$1" "$2" 2>/dev/null | grep -q "ersion: $version\$"
 }
 
-# Builds the binary $1 from the module $2; $3 is the argument that makes it print its version.
+# Builds the binary $1 from the module $2; $3 is the argument that makes it print its version. etcd's releases
+# were built before Go 1.27, whose new JSON parser words the gateway's errors differently.
 build() {
     is_built "$1" "$3" ||
-        GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -buildvcs=false -trimpath -ldflags '-s -w' -o "$folder/$1" "$2"
+        GOEXPERIMENT=nojsonv2 GOFLAGS=-mod=readonly CGO_ENABLED=0 \
+            go build -buildvcs=false -trimpath -ldflags '-s -w' -o "$folder/$1" "$2"
 }
 
 cd "$source"
