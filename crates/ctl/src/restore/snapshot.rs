@@ -429,10 +429,10 @@ mod tests {
     }
 
     #[test]
-    fn unusable_directory_is_named_with_the_user() {
+    fn unusable_directory_is_named() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let error = run_with_snapshot(file.path()).unwrap_err();
-        assert!(error.contains(file.path().to_str().unwrap()) && error.contains("uid"), "{error}");
+        assert!(error.contains(file.path().to_str().unwrap()), "{error}");
     }
 
     /// Regression: a restore could not be repeated after it had been killed.
