@@ -37,7 +37,8 @@ async function etcd(page, isRoot) {
     await search(page, "Search keys", "configmap");
     await link(page, "/registry/configmaps/web").click();
     await shownValue(page).getByText("kind: ConfigMap").waitFor();
-    await shownValue(page).locator(".token.string").getByText(HOSTILE).waitFor();
+    await shownValue(page).locator(".token.name", { hasText: "motd" }).waitFor();
+    await shownValue(page).getByText(`motd: ${HOSTILE}`).waitFor();
   } else {
     await checkSearch(page, "Search keys", "e", 2);
     await link(page, `/app/${HOSTILE}`).click();
