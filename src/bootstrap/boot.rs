@@ -484,7 +484,11 @@ async fn rejoin<E: std::error::Error + 'static>(
             checked.map_err(if files.log.is_stale() { BootError::Stale } else { BootError::Raft })?;
         }
     }
-    if peers.removed_members().is_removed() { Err(BootError::Removed) } else { Ok(()) }
+    if peers.removed_members().is_removed() {
+        files.log.mark_removed().await;
+        return Err(BootError::Removed);
+    }
+    Ok(())
 }
 
 /// Opens the files of this member of `cluster`, and makes their contents known to `peers` and `service`.
@@ -498,7 +502,7 @@ async fn open_files<P: MemberFiles>(
     let files = files.open(cluster.identity).map_err(BootError::Files)?;
     cluster.record_learner(&files.log).await?;
     complete_forced_cluster(&files.log, &files.state).await?;
-    peers.removed_members().update(files.state.removed_members());
+    peers.removed_members().update(&files.state);
     service.set_log(files.log.clone());
     Ok(files)
 }

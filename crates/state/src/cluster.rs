@@ -12,7 +12,7 @@ use super::{RequestError, State};
 use crate::digest::Subject;
 use crate::kv::write::PendingWrites;
 use crate::legacy;
-use crate::level::{ClusterVersion, Level};
+use crate::level::{ClusterVersion, Level, V0_9};
 use quorate_proto::quorate::command::{Cluster, HoldLevel, PublishMember, RaiseLevel};
 
 impl State {
@@ -64,6 +64,9 @@ impl State {
             self.cluster.level = after.level.0;
             self.cluster.incarnation = after.incarnation;
             self.models.set_level(after.level);
+            if after.level >= V0_9 {
+                self.settle_removals();
+            }
             if !legacy::leaves_keys_unattached(after.level) {
                 self.leases.adopt_keys();
             }
@@ -117,6 +120,19 @@ impl State {
     /// The ids of the removed members, which are never used again.
     pub fn removed_members(&self) -> &[u64] {
         &self.cluster.removed
+    }
+
+    /// The removed members that must stop whatever their own history is: those that were removed by force, or before
+    /// feature level 8.
+    pub fn settled_removals(&self) -> &[u64] {
+        let removed = self.removed_members();
+        let settled = removed.get(..self.cluster.settled_removals as usize);
+        settled.filter(|_| self.level() >= V0_9).unwrap_or(removed)
+    }
+
+    /// Adds all removed members to [`State::settled_removals`]. The caller stores the cluster's data.
+    pub(super) fn settle_removals(&mut self) {
+        self.cluster.settled_removals = self.cluster.removed.len() as u32;
     }
 
     pub(super) fn remove_members(&mut self, removed: &[u64], pending: &mut PendingWrites) {

@@ -223,6 +223,29 @@ async fn member_with_older_entries_does_not_continue_alone() {
     assert!(has_key(&cluster.members[1], "lost").await);
 }
 
+/// Regression: the removed majority forgot its removal, and served again while the survivor was away.
+#[tokio::test]
+#[ignore = "slow"]
+async fn removed_members_stay_removed_without_the_survivor() {
+    let (mut cluster, _) = cluster_with_a_lagging_member().await;
+    let (survivor, others) = cluster.members.split_first_mut().unwrap();
+    restart_leaderless(survivor).await;
+    ctl(survivor.endpoint(), CONTINUE);
+    for is_survivor_up in [true, false] {
+        if !is_survivor_up {
+            survivor.kill().await;
+        }
+        for other in &mut *others {
+            other.restart();
+            other.until_line("permanently removed", TIMEOUT).await;
+            assert!(other.until_exit(TIMEOUT).await.success());
+        }
+    }
+    others[0].restart_with(&["--force-new-cluster"]);
+    others[0].until_ready().await;
+    assert!(has_key(&others[0], "lost").await);
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn confirmation_holds_only_for_the_state_that_was_shown() {

@@ -537,6 +537,9 @@ pub struct Cluster {
     /// From level 8 on: ordered by user.
     #[prost(message, repeated, tag = "12")]
     pub logouts: ::prost::alloc::vec::Vec<Logouts>,
+    /// From level 8 on: the first so many of `removed` were removed by force, or before that level.
+    #[prost(uint32, tag = "13")]
+    pub settled_removals: u32,
 }
 /// Identifies a token of a user.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

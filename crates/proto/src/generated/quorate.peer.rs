@@ -59,6 +59,9 @@ pub struct StoredVote {
     /// Whether the last start of this member used --force-new-cluster. See crates/raft/src/membership/force_new_cluster.rs.
     #[prost(bool, tag = "5")]
     pub had_force_flag: bool,
+    /// Whether another member has told this one that it was removed.
+    #[prost(bool, tag = "6")]
+    pub was_removed: bool,
 }
 /// A log entry, both on the network and in the write-ahead log. Without a body, it is blank.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -436,6 +439,9 @@ pub struct RejoinReply {
     /// The last entry in the receiver's log.
     #[prost(message, optional, tag = "4")]
     pub last: ::core::option::Option<LogId>,
+    /// Whether the receiver is about to remove all other members.
+    #[prost(bool, tag = "5")]
+    pub is_continuing_alone: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}

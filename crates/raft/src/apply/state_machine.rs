@@ -238,7 +238,7 @@ impl StateMachine {
         let encoded = codec::encode_stored_membership(stored);
         state.apply_membership(at, encoded, &removed).map_err(to_io_error)?;
         self.replica.comparison.applied(&state);
-        self.replica.peers.removed_members().update(state.removed_members());
+        self.replica.peers.removed_members().update(&state);
         Ok(())
     }
 }

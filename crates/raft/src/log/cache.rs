@@ -33,6 +33,8 @@ pub(super) struct LogCache {
     pub(super) min_log_id: Option<LogId>,
     /// Whether the last start used `--force-new-cluster`.
     pub(super) had_force_flag: bool,
+    /// See `crates/raft/src/peers/removed_members.rs`.
+    pub(super) was_removed: bool,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     /// The last entry, or `purged` if no entry is retained.
@@ -57,6 +59,7 @@ impl LogCache {
             has_lease_expired: false,
             min_log_id: None,
             had_force_flag: false,
+            was_removed: false,
             committed: None,
             purged: None,
             last: None,

@@ -225,6 +225,20 @@ impl LogStore {
         self.raise_min_log_id(marker(vote.leader_id.term.next().next())).await
     }
 
+    /// Durably records that this member was removed, unless it has never voted. A failure is only logged.
+    pub async fn mark_removed(&self) {
+        let Some(vote) = self.saved_vote().filter(|_| !self.was_removed()) else { return };
+        self.inner.cache.lock().was_removed = true;
+        if let Err(error) = self.write_vote(&vote).await {
+            tracing::warn!(%error, "cannot record that this member was removed");
+        }
+    }
+
+    /// Whether [`LogStore::mark_removed`] has been called, and the cluster has not been forced to continue here since.
+    pub(crate) fn was_removed(&self) -> bool {
+        self.inner.cache.lock().was_removed
+    }
+
     /// Whether this log was found to be older than the cluster's.
     pub fn is_stale(&self) -> bool {
         self.marker_term().is_some_and(|term| term > 0)
@@ -233,7 +247,9 @@ impl LogStore {
     /// Marks this log as the one that the cluster continues from, regardless of the other members' logs. The mark
     /// becomes durable with the next vote.
     pub(crate) fn set_forced_new_cluster(&self) {
-        self.inner.cache.lock().min_log_id = Some(marker(Term(0)));
+        let mut cache = self.inner.cache.lock();
+        cache.min_log_id = Some(marker(Term(0)));
+        cache.was_removed = false;
     }
 
     /// Whether the cluster was forced to continue with this log alone. If so, the log may not know all members.
@@ -268,7 +284,7 @@ impl LogStore {
         if let Some(hook) = self.inner.vote_hook.get() {
             hook(vote);
         }
-        let payload = encode_vote(vote, self.min_log_id(), self.had_force_flag());
+        let payload = encode_vote(vote, &self.inner.cache.lock());
         fail::fail_point!("vote_before_flush");
         self.write_now(Op::vote(payload)).await?;
         fail::fail_point!("vote_after_flush");
@@ -391,7 +407,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if vote.committed && self.saved_vote() == Some(Vote { committed: false, ..*vote }) {
             // The vote is durable already, and forgetting that it has won would break no promise. Waiting for a slow
             // disk would delay the first heartbeats until the next election.
-            let payload = encode_vote(vote, self.min_log_id(), self.had_force_flag());
+            let payload = encode_vote(vote, &self.inner.cache.lock());
             self.submit(vec![Op::vote(payload)], drop);
         } else {
             self.write_vote(vote).await?;
@@ -500,11 +516,18 @@ fn replay(cache: &mut LogCache, record: Record<'_>) -> Result<(), WalError> {
         }
         Kind::Vote => {
             let stored = pb::StoredVote::decode_length_delimited(record.payload);
-            let pb::StoredVote { term, candidate, committed, min_log_id, had_force_flag } =
-                stored.map_err(malformed("vote"))?;
+            let pb::StoredVote {
+                term,
+                candidate,
+                committed,
+                min_log_id,
+                had_force_flag,
+                was_removed,
+            } = stored.map_err(malformed("vote"))?;
             cache.vote = Some(codec::vote_from_pb(pb::Vote { term, candidate, committed }));
             cache.min_log_id = min_log_id.map(codec::log_id_from_pb);
             cache.had_force_flag = had_force_flag;
+            cache.was_removed = was_removed;
         }
         Kind::Truncate => {
             cache.truncate(record.index);
@@ -532,10 +555,11 @@ fn decode(index: u64, bytes: Bytes) -> Result<Entry, WalError> {
 }
 
 /// Encodes a vote with a length prefix. Without the prefix, a default message would encode to zero bytes.
-fn encode_vote(vote: &Vote, min_log_id: Option<LogId>, had_force_flag: bool) -> Bytes {
+fn encode_vote(vote: &Vote, cache: &LogCache) -> Bytes {
+    let LogCache { min_log_id, had_force_flag, was_removed, .. } = *cache;
     let pb::Vote { term, candidate, committed } = codec::vote_to_pb(vote);
     let min_log_id = min_log_id.as_ref().map(codec::log_id_to_pb);
-    pb::StoredVote { term, candidate, committed, min_log_id, had_force_flag }
+    pb::StoredVote { term, candidate, committed, min_log_id, had_force_flag, was_removed }
         .encode_length_delimited_to_vec()
         .into()
 }

@@ -170,6 +170,7 @@ fn spawn_tasks(
     tasks::spawn("checkpoints", Checkpointer { engine: Arc::clone(engine), purge_point }.run());
     tasks::spawn("enable-elections", Arc::clone(elections).enable_elections());
     tasks::spawn("stale-disk", Arc::clone(recovery).stop_on_stale_disk());
+    tasks::spawn("removal", Arc::clone(recovery).record_removal());
     tasks::spawn("log-regressions", Arc::clone(recovery).handle_log_regressions(conflicts));
     tasks::spawn("feature-level", LevelRaiser { node: Arc::clone(node) }.run());
     tasks::spawn("membership", Arc::clone(membership).maintain());
@@ -192,6 +193,9 @@ async fn monitor_raft(node: Arc<Node>) {
         if published.as_ref() != Some(&now) {
             update_peers(&node, &now.membership_config);
             node.engine.replica.comparison.set_role(now.state.is_leader(), &now.membership_config);
+            if now.state.is_leader() {
+                node.peers().removed_members().confirm();
+            }
             node.view.publish(&now);
             published = Some(now);
         }

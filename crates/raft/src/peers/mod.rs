@@ -496,7 +496,7 @@ impl Peers {
         // started with `--force-new-cluster`, and each has removed the other.
         let knows_target = to == self.member_id || self.removed_members.contains(to);
         if knows_target && self.removed_members.contains(from) {
-            return Err(RemovedMembers::refusal(&self.version));
+            return Err(self.removed_members.refusal(from, &self.version));
         }
         if to != self.member_id || from == self.member_id {
             let text = format!("this is member {:x}, not {to:x}", self.member_id);
@@ -696,7 +696,8 @@ mod tests {
         let version = |incarnation| level::ClusterVersion { level: level::LATEST, incarnation };
         let (receiver, network) = peers(&[]);
         receiver.version.set_cluster_version(version(7));
-        receiver.removed_members.update(&[3, 4]);
+        receiver.removed_members.set(&[3, 4]);
+        receiver.removed_members.confirm();
         let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(3) };
         let caller = Peers::new(level::LATEST, identity, network, Arc::default());
         for (incarnation, to, is_told) in [(7, 2, true), (7, 4, true), (8, 2, false), (7, 9, false)]

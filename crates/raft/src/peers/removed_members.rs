@@ -4,11 +4,21 @@
 //! member finds out through its own requests: every other member refuses them, and the removed member then stops. The
 //! id of a removed member is refused forever, because a member that lost its data and returned with the same id would
 //! have forgotten its votes.
+//!
+//! This member's volume may be from a copy of the cluster, which has removed members that the real one still has. So
+//! it tells a member to stop only once it has led or followed a leader since its start. A forced removal is told at
+//! once, because the removed members may be a majority of their own.
+//!
+//! A member that was told records that in its log. Otherwise such a majority would serve again after a restart, while
+//! the others are away.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use http::HeaderMap;
 use parking_lot::RwLock;
+use quorate_state::State;
 use quorate_tasks::watch;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -23,6 +33,10 @@ const REMOVED: &str = "quorate-removed";
 pub struct RemovedMembers {
     member_id: u64,
     removed: RwLock<BTreeSet<u64>>,
+    /// See [`State::settled_removals`].
+    settled: RwLock<Vec<u64>>,
+    /// Whether this process has led, or followed a leader.
+    is_confirmed: AtomicBool,
     /// Whether this member was removed itself.
     is_removed: watch::Sender<bool>,
 }
@@ -32,12 +46,24 @@ impl RemovedMembers {
         RemovedMembers {
             member_id,
             removed: RwLock::default(),
+            settled: RwLock::default(),
+            is_confirmed: AtomicBool::new(false),
             is_removed: watch::Sender::new(false),
         }
     }
 
-    /// Sets the removed members, possibly including this one.
-    pub fn update(&self, removed: &[u64]) {
+    /// Takes the removed members from `state`. They may include this one.
+    pub fn update(&self, state: &State) {
+        self.set(state.removed_members());
+        state.settled_removals().clone_into(&mut self.settled.write());
+    }
+
+    /// Records that a majority shares this member's history.
+    pub(crate) fn confirm(&self) {
+        self.is_confirmed.store(true, Relaxed);
+    }
+
+    pub(super) fn set(&self, removed: &[u64]) {
         // The list only grows, so comparing lengths is enough.
         if self.removed.read().len() != removed.len() {
             *self.removed.write() = removed.iter().copied().collect();
@@ -52,8 +78,14 @@ impl RemovedMembers {
         self.removed.read().contains(&member)
     }
 
-    /// The response that makes a removed member stop.
-    pub(super) fn refusal(version: &PeerVersion) -> Status {
+    /// The response to the removed `member`. It makes that member stop, unless this member's data is in doubt.
+    pub(super) fn refusal(&self, member: u64, version: &PeerVersion) -> Status {
+        if !self.is_confirmed.load(Relaxed) && !self.settled.read().contains(&member) {
+            return Status::failed_precondition(format!(
+                "member {:x} has had no leader since it started, and its data does not list the caller",
+                self.member_id
+            ));
+        }
         let text = "the member has been permanently removed from the cluster";
         let mut status = Status::new(Code::FailedPrecondition, text);
         status.metadata_mut().insert(REMOVED, MetadataValue::from_static("1"));
@@ -103,16 +135,18 @@ mod tests {
         let caller = RemovedMembers::new(2);
         let version = PeerVersion::new(quorate_state::level::LATEST);
         assert!(!receiver.contains(2));
-        receiver.update(&[7, 2]);
+        receiver.set(&[7, 2]);
         assert!(receiver.contains(2) && !receiver.contains(3));
-        let refusal = RemovedMembers::refusal(&version).into_http::<tonic::body::Body>();
+        assert!(!RemovedMembers::is_refusal(&receiver.refusal(2, &version)));
+        receiver.confirm();
+        let refusal = receiver.refusal(2, &version).into_http::<tonic::body::Body>();
         assert!(caller.wait_removed().now_or_never().is_none());
         caller.check_response(&HeaderMap::new(), &version);
         assert!(caller.wait_removed().now_or_never().is_none());
         caller.check_response(refusal.headers(), &version);
         assert!(caller.wait_removed().now_or_never().is_some());
         assert!(receiver.wait_removed().now_or_never().is_none());
-        receiver.update(&[7, 2, 1]);
+        receiver.set(&[7, 2, 1]);
         assert!(receiver.wait_removed().now_or_never().is_some(), "according to its own log");
     }
 }

@@ -66,6 +66,10 @@ pub async fn rejoin_check(
     if log.is_stale() {
         return Err(StartError(remedy(me)));
     }
+    if log.was_removed() {
+        peers.removed_members().set_removed();
+        return Ok(());
+    }
     peers.update(members.nodes().map(|(id, node)| (*id, node.peer_urls.as_slice())));
     // A sole voter with learners elects itself, so no other member keeps it from reusing a term.
     if log.is_sole_voter(me) && members.nodes().count() > 1 {
@@ -257,6 +261,12 @@ impl Recovery {
             reply.acknowledged = acknowledged.as_ref().map(codec::log_id_to_pb);
         }
         Ok(reply)
+    }
+
+    /// Records in the log that this member was removed, once it learns so.
+    pub(crate) async fn record_removal(self: Arc<Self>) {
+        self.engine.peers.removed_members().wait_removed().await;
+        self.engine.replica.log.mark_removed().await;
     }
 
     /// Exits the process once another member has proved that this disk is older than the cluster.

@@ -108,6 +108,7 @@ impl Forks {
         let Some(found) = found.filter(|found| found.is_fork || !is_outdated) else {
             if !is_outdated {
                 *self.accepted.lock() = Some(leader);
+                self.peers.removed_members().confirm();
             }
             return Ok(());
         };

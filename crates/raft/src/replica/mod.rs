@@ -233,7 +233,7 @@ impl Replica {
             self.peers.version().set_cluster_version(state.cluster_version());
         }
         self.comparison.state_replaced(&state);
-        self.peers.removed_members().update(state.removed_members());
+        self.peers.removed_members().update(&state);
         self.set_auth_revision(state.auth().active_revision());
         *self.logouts.write() = state.logouts().to_vec();
         self.disk.account.state.set_tombstone_bytes(state.leased_tombstone_bytes());

@@ -140,6 +140,9 @@ impl State {
         pending: &mut PendingWrites,
         changes: &mut Changes,
     ) -> Result<Response, RequestError> {
+        // Only a forced removal is followed by this command.
+        self.settle_removals();
+        self.store_cluster(pending);
         // A copy gets the lost revisions from its source again.
         if self.is_copy() {
             return Ok(Response::Cluster);

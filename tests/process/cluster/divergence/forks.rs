@@ -7,8 +7,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use quorate_tasks::clock;
+use rustix::process::Signal;
 use support::client::{channel, get, kv, metric, put};
 use support::cluster::Cluster;
+use support::ctl::try_ctl;
 use support::number;
 use support::purge::write_until_purged;
 use support::server::{FORKED, Server, program_under_test};
@@ -18,11 +20,13 @@ use super::recovery::{SELF_REPAIR, until_repaired};
 use super::taken_out::{assert_serves_nothing, assert_taken_out_in_time};
 use super::volumes::{self, Side};
 use super::{
-    TIMEOUT, assert_others_serve, kill_all, restart_adding, until_applied, until_latest_level,
+    TIMEOUT, assert_others_serve, id, kill_all, restart_adding, until_applied, until_latest_level,
 };
 
 /// The member that gets the drill's volume, unless a test says otherwise.
 const WRONG: usize = 2;
+
+const NO_LEADER: &str = "has had no leader since it started";
 
 /// The number of clients that write at once.
 const WRITERS: usize = 50;
@@ -237,4 +241,34 @@ async fn real_member_elects_no_copy_and_can_continue_alone() {
     restart_adding(&mut drill.cluster.members[0], "--force-new-cluster");
     drill.cluster.members[0].until_ready().await;
     drill.assert_has_real_data(0).await;
+}
+
+/// Regression: the drill had replaced a member, so its volume told the real one that it was removed.
+#[tokio::test]
+#[ignore = "slow"]
+async fn volume_that_has_removed_a_member_does_not_stop_it() {
+    let mut drill = Drill::new(QUIET, QUIET).await;
+    (0..3).for_each(|at| drill.start(at, Side::Drill));
+    for member in &mut drill.cluster.members {
+        member.until_ready().await;
+    }
+    drill.cluster.make_leader(WRONG).await;
+    let removed = id(&drill.cluster.members[0]).await;
+    drill.cluster.members[0].kill().await;
+    let leader = &drill.cluster.members[WRONG];
+    let remove = async || try_ctl(leader.endpoint(), &format!("member remove {removed:x}")).is_ok();
+    until_true("the drill removes a member", remove).await;
+    write(leader, "after", 3).await;
+    for member in &mut drill.cluster.members[1..] {
+        member.signal(Signal::TERM);
+        member.until_exit(TIMEOUT).await;
+    }
+
+    drill.cluster.members[WRONG].restart();
+    drill.cluster.members[WRONG].until_line(NO_LEADER, TIMEOUT).await;
+    (0..WRONG).for_each(|at| drill.start(at, Side::Real));
+    for at in 0..WRONG {
+        drill.cluster.members[at].until_ready().await;
+        drill.assert_has_real_data(at).await;
+    }
 }
