@@ -11,6 +11,7 @@ use quorate_base::config::{Config, Url};
 use quorate_grpc::{Code, Status};
 use quorate_member::Member;
 use quorate_proto::quorate::operate::{ContinueAloneResponse, Survivor};
+use quorate_raft::AloneIntent;
 use tokio::sync::{mpsc, oneshot};
 
 use super::data_copy::DataCopy;
@@ -21,6 +22,7 @@ use crate::api::etcd::{AloneRequest, AloneRequests};
 pub(super) struct Decision {
     survivor: Survivor,
     copy: DataCopy,
+    intent: AloneIntent,
     reply: oneshot::Sender<Result<ContinueAloneResponse, Status>>,
 }
 
@@ -41,11 +43,16 @@ pub(super) async fn until_decided(
     while let Some(AloneRequest { confirmed, reply }) = requests.recv().await {
         let result = match confirmed {
             None => describe(member).await.map(|survivor| response(config, survivor, Vec::new())),
-            Some(survivor) => match prepare(config, member, &survivor).await {
-                Ok(copy) if !reply.is_closed() => return Decision { survivor, copy, reply },
-                Ok(_) => continue,
-                Err(refusal) => Err(refusal),
-            },
+            Some(survivor) => {
+                let intent = member.node().membership.intend_to_continue_alone();
+                match prepare(config, member, &survivor).await {
+                    Ok(copy) if !reply.is_closed() => {
+                        return Decision { survivor, copy, reply, intent };
+                    }
+                    Ok(_) => continue,
+                    Err(refusal) => Err(refusal),
+                }
+            }
         };
         // Fails only if the call has ended.
         reply.send(result).ok();
@@ -55,10 +62,7 @@ pub(super) async fn until_decided(
 
 async fn describe(member: &Member) -> Result<Survivor, Status> {
     member.node().membership.describe_survivor().await.map_err(|active| {
-        let text = format!(
-            "nothing was changed, because {active}. A cluster with a leader needs no recovery; without one, continue \
-             with the member that has the newest entries"
-        );
+        let text = format!("nothing was changed, because {active}");
         Status::new(Code::FailedPrecondition, text)
     })
 }
@@ -111,7 +115,9 @@ fn response(config: &Config, survivor: Survivor, copies: Vec<String>) -> Continu
 impl Decision {
     /// Removes the other members of `member`, which has stopped, and responds.
     pub(super) async fn carry_out(self, config: &Config, member: &Member) {
-        let Decision { survivor, copy, reply } = self;
+        let Decision { survivor, copy, reply, intent } = self;
+        // It lasts until the process restarts.
+        std::mem::forget(intent);
         let membership = &member.node().membership;
         let result = async {
             if membership.committed_index() != survivor.committed_index {

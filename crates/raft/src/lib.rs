@@ -91,6 +91,7 @@ pub use membership::listed::{ListedUrls, MemberRecords, UrlsByName};
 pub use membership::majority::{Electorate, Outage};
 pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;
+pub use membership::survivor::AloneIntent;
 pub use membership::waiting::{FormingPermit, Waiting};
 pub use node::clocks::Clocks;
 pub use node::start::NodeParts;

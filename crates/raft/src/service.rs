@@ -433,7 +433,10 @@ impl Peer for PeerService {
             check_not_forked(&self.peers, log, from, committed)?;
         }
         let reply = match (self.running.get(), self.log.get()) {
-            (Some(running), _) => running.node.recovery.rejoin_reply_for(from, last).await?,
+            (Some(Running { node, .. }), _) => RejoinReply {
+                is_continuing_alone: node.membership.is_continuing_alone(),
+                ..node.recovery.rejoin_reply_for(from, last).await?
+            },
             (None, Some(log)) => rejoin_reply(log, self.peers.member_id()),
             (None, None) => RejoinReply::default(),
         };

@@ -235,7 +235,7 @@ fn messages_of_level_1(lines: &mut Lines) {
     let proposal = Some(entry::Body::Proposal("proposal".into()));
     lines.message("entry_with_checksum", &Entry { log_id, body: proposal, checksum: Some(7) });
     lines.message("recall_request", &RejoinRequest { last: log_id, committed: None });
-    let reply = RejoinReply { vote, committed: log_id, acknowledged: log_id, last: None };
+    let reply = RejoinReply { vote, committed: log_id, acknowledged: log_id, ..Default::default() };
     lines.message("recall_reply", &reply);
     let stored = StoredVote {
         term: 300,

@@ -246,6 +246,23 @@ async fn removed_members_stay_removed_without_the_survivor() {
     assert!(has_key(&others[0], "lost").await);
 }
 
+/// Regression: both members removed the other, and accepted writes.
+#[tokio::test]
+#[ignore = "slow"]
+async fn two_members_do_not_continue_alone_at_once() {
+    let mut cluster = Cluster::start(&program_under_test(), 5);
+    cluster.make_leader(4).await;
+    write(&cluster.members[0], "kept").await;
+    assert_same_data(&cluster.endpoints()).await;
+    cluster.members[2..].iter().for_each(|member| member.signal(Signal::STOP));
+    kill(&mut cluster.members[2..]).await;
+    let [one, other, ..] = &cluster.members[..] else { unreachable!() };
+    let shown = tokio::try_join!(call(one, None), call(other, None)).unwrap();
+    let results = tokio::join!(call(one, Some(shown.0)), call(other, Some(shown.1)));
+    let refusal = results.0.and(results.1).unwrap_err();
+    assert!(refusal.message().contains("about to continue alone"), "{refusal}");
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn confirmation_holds_only_for_the_state_that_was_shown() {

@@ -36,9 +36,9 @@ use crate::codec::{self, MembershipConfig};
 use crate::log::{LogStore, reaches};
 use crate::membership::join::has_leader;
 use crate::options::StartError;
-use crate::peers::{Peers, failure_reason};
+use crate::peers::{CONFLICTING_HISTORY, Peers, failure_reason};
 use crate::proposal;
-use crate::recovery::rejoin::newest_membership;
+use crate::recovery::rejoin::{check_not_forked, newest_membership};
 use crate::types::{Entry, LogId, ProposalBytes, StoredMembership, Vote};
 
 /// How many election timeouts to wait for the running members to elect a leader. They may lack a leader only because
@@ -88,7 +88,7 @@ impl ActiveMember {
     }
 
     pub(super) fn with_leader(id: u64, members: &StoredMembership) -> ActiveMember {
-        ActiveMember::new(id, members, "has a leader")
+        ActiveMember::new(id, members, "has a leader, so the cluster needs no recovery")
     }
 }
 
@@ -101,6 +101,10 @@ pub(super) enum PeerStatus {
     Leaderless,
     /// Its log has newer entries, which may have been acknowledged.
     Ahead,
+    /// It has forked from this member, so neither log is newer.
+    Forked,
+    /// It is about to remove the others itself.
+    ContinuesAlone,
     /// It belongs to a majority.
     HasLeader,
 }
@@ -140,7 +144,7 @@ pub async fn check_others_stopped(
     Ok(())
 }
 
-/// Returns the status of the other `members`, unless one of them has a leader or newer entries.
+/// Returns the status of the other `members`, unless one of them may have a better claim to continue.
 pub(super) async fn ask_others(
     peers: &Peers,
     log: &LogStore,
@@ -149,9 +153,8 @@ pub(super) async fn ask_others(
     let deadline = clock::now() + LEADERLESS_ELECTION_TIMEOUTS * peers.timeouts().election;
     let others = Vec::from_iter(members.nodes().filter(|(id, _)| **id != peers.member_id()));
     loop {
-        let last = log.last_log_id();
         let requests =
-            others.iter().map(|(id, node)| peer_status(peers, last, **id, &node.peer_urls));
+            others.iter().map(|(id, node)| peer_status(peers, log, **id, &node.peer_urls));
         let statuses = join_all(requests).await;
         let statuses = Vec::from_iter(others.iter().map(|(id, _)| **id).zip(statuses));
         match statuses.iter().max_by_key(|(_, status)| status) {
@@ -159,7 +162,19 @@ pub(super) async fn ask_others(
                 return Err(ActiveMember::with_leader(*id, members));
             }
             Some((id, PeerStatus::Ahead)) => {
-                return Err(ActiveMember::new(*id, members, "has newer entries than this one"));
+                return Err(ActiveMember::new(
+                    *id,
+                    members,
+                    "has newer entries than this one, so continue with that",
+                ));
+            }
+            Some((id, PeerStatus::Forked)) => {
+                let what = "has committed other entries than this one. One of them runs on a volume from a copy of the \
+                            cluster: stop that one";
+                return Err(ActiveMember::new(*id, members, what));
+            }
+            Some((id, PeerStatus::ContinuesAlone)) => {
+                return Err(ActiveMember::new(*id, members, "is about to continue alone itself"));
             }
             // The others may be about to elect a leader.
             Some((_, PeerStatus::Leaderless)) if clock::now() < deadline => {}
@@ -179,19 +194,23 @@ pub async fn record_force_flag(log: &LogStore, is_set: bool) -> Result<(), Start
     log.record_force_flag(is_set).await.map_err(failed)
 }
 
-async fn peer_status(
-    peers: &Peers,
-    last: Option<LogId>,
-    member: u64,
-    urls: &[String],
-) -> PeerStatus {
+async fn peer_status(peers: &Peers, log: &LogStore, member: u64, urls: &[String]) -> PeerStatus {
     let asked = urls.iter().map(|url| has_leader(peers.connector(), url, peers.cluster_id()));
     if join_all(asked).await.contains(&true) {
         return PeerStatus::HasLeader;
     }
-    let request = RejoinRequest { last: last.as_ref().map(codec::log_id_to_pb), committed: None };
+    let last = log.last_log_id();
+    let request = RejoinRequest {
+        last: last.as_ref().map(codec::log_id_to_pb),
+        committed: log.committed().as_ref().map(codec::log_id_to_pb),
+    };
     let is_missing = |entry| !reaches(last, codec::log_id_from_pb(entry));
     match peers.rejoin(member, request, peers.timeouts().join()).await {
+        Err(status) if status.metadata().contains_key(CONFLICTING_HISTORY) => PeerStatus::Forked,
+        Ok(reply) if reply.is_continuing_alone => PeerStatus::ContinuesAlone,
+        Ok(reply) if check_not_forked(peers, log, member, reply.committed).is_err() => {
+            PeerStatus::Forked
+        }
         Ok(reply) if reply.committed.into_iter().chain(reply.last).any(is_missing) => {
             PeerStatus::Ahead
         }

@@ -29,11 +29,12 @@ mod plan;
 mod removal_check;
 pub(super) mod restore;
 pub(super) mod self_repair;
-mod survivor;
+pub(super) mod survivor;
 pub(super) mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use openraft::errors::{InitializeError, RaftError};
 
@@ -53,6 +54,8 @@ pub struct Membership {
     read_index: Arc<ReadIndex>,
     /// Held while the membership changes.
     changing: tokio::sync::Mutex<AppendRate>,
+    /// See `survivor.rs`.
+    is_continuing_alone: AtomicBool,
 }
 
 impl Membership {
@@ -68,6 +71,7 @@ impl Membership {
             elections: Arc::clone(elections),
             read_index: Arc::clone(read_index),
             changing: tokio::sync::Mutex::default(),
+            is_continuing_alone: AtomicBool::new(false),
         })
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The checks and the log entries are those of `force_new_cluster.rs`.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
 use quorate_proto::quorate::operate::Survivor;
 use quorate_proto::quorate::operate::survivor::Other;
 
@@ -11,7 +14,28 @@ use super::force_new_cluster::{
 };
 use crate::options::StartError;
 
+/// While this exists, the other members refuse to continue alone.
+pub struct AloneIntent(Arc<Membership>);
+
+impl Drop for AloneIntent {
+    fn drop(&mut self) {
+        self.0.is_continuing_alone.store(false, SeqCst);
+    }
+}
+
 impl Membership {
+    /// Announces that this member is about to continue alone. If two members do so before they check each other, at
+    /// least one of them refuses.
+    pub fn intend_to_continue_alone(self: &Arc<Self>) -> AloneIntent {
+        self.is_continuing_alone.store(true, SeqCst);
+        AloneIntent(Arc::clone(self))
+    }
+
+    /// Whether an [`AloneIntent`] exists.
+    pub(crate) fn is_continuing_alone(&self) -> bool {
+        self.is_continuing_alone.load(SeqCst)
+    }
+
     /// Describes this member, and those that it would remove to continue alone.
     ///
     /// # Errors
@@ -40,7 +64,7 @@ impl Membership {
             peer_urls: node(id).peer_urls,
             error: match status {
                 PeerStatus::Unreachable(error) => error,
-                PeerStatus::Leaderless | PeerStatus::Ahead | PeerStatus::HasLeader => String::new(),
+                _ => String::new(),
             },
         });
         Ok(Survivor {

@@ -467,9 +467,7 @@ impl Peers {
             text
         };
         self.stale_disk.report_conflict(leader);
-        let mut status = tonic::Status::failed_precondition(text);
-        status.metadata_mut().insert(CONFLICTING_HISTORY, MetadataValue::from_static("1"));
-        status
+        conflicting_history(text)
     }
 
     /// Checks the identity in the `metadata` of a call, and returns the calling member's id.
@@ -551,6 +549,13 @@ impl Peers {
         }
         Err(refusal)
     }
+}
+
+/// The refusal of a member whose log contradicts a committed entry.
+pub(crate) fn conflicting_history(text: String) -> tonic::Status {
+    let mut status = tonic::Status::failed_precondition(text);
+    status.metadata_mut().insert(CONFLICTING_HISTORY, MetadataValue::from_static("1"));
+    status
 }
 
 pub(crate) fn unavailable(error: PeerError) -> tonic::Status {

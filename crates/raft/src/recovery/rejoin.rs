@@ -38,7 +38,7 @@ use tonic::{Code, Status};
 use super::Recovery;
 use crate::log::{Claim, Lineage, LogStore, reaches};
 use crate::options::StartError;
-use crate::peers::{Peers, remedy};
+use crate::peers::{Peers, conflicting_history, remedy};
 use crate::types::{LogId, ProposalBytes, StoredMembership, Term, Vote};
 use crate::{codec, proposal};
 
@@ -162,7 +162,7 @@ pub(crate) fn check_not_forked(
 ) -> Result<(), Status> {
     let claim = Claim { committed: committed.map(codec::log_id_from_pb), ..Claim::default() };
     match log.contradiction(&claim, [].into_iter()) {
-        Some(fork) => Err(Status::failed_precondition(peers.report_fork(member, fork.index))),
+        Some(fork) => Err(conflicting_history(peers.report_fork(member, fork.index))),
         None => Ok(()),
     }
 }
@@ -298,6 +298,7 @@ pub(crate) fn rejoin_reply(log: &LogStore, me: u64) -> RejoinReply {
         vote: log.saved_vote().as_ref().map(codec::vote_to_pb),
         committed: log.committed().as_ref().map(codec::log_id_to_pb),
         acknowledged: None,
+        is_continuing_alone: false,
         last: log.last_log_id().as_ref().map(codec::log_id_to_pb),
     }
 }

@@ -41,9 +41,14 @@ impl Api {
         if call.is_from_page {
             return Err(Status::new(Code::PermissionDenied, "web pages may not call this method"));
         }
-        let client = match self.member.access.is_auth_enabled() {
+        let is_root = call.credentials.common_name().is_some_and(|name| &**name == "root");
+        let is_auth_enabled = self.member.access.is_auth_enabled();
+        if !is_root {
+            self.check_knows_caller(is_auth_enabled, server.needs_certificate).await?;
+        }
+        let client = match is_auth_enabled {
             true => self.log_in_as_root(call, &request).await?,
-            false => self.admit_without_login(call, server.needs_certificate).await?,
+            false => self.client.clone(),
         };
         let recorder = request.confirmed.is_some().then(|| self.member.audit.recorder(&client));
         let (reply, response) = oneshot::channel();
@@ -78,24 +83,24 @@ impl Api {
         Ok(client)
     }
 
-    async fn admit_without_login(
+    /// Fails if this member's own data cannot tell whether a caller without root's certificate may make the call.
+    async fn check_knows_caller(
         &self,
-        call: &Call,
+        is_auth_enabled: bool,
         needs_certificate: bool,
-    ) -> Result<Client, Status> {
-        let is_root = call.credentials.common_name().is_some_and(|name| &**name == "root");
+    ) -> Result<(), Status> {
         let enables_auth = |command: &Command| match &command.body {
-            Some(Body::Auth(auth)) => matches!(auth.change, Some(Change::Enable(_))).then_some(()),
+            Some(Body::Auth(auth)) => Some(matches!(auth.change, Some(Change::Enable(_)))),
             _ => None,
         };
-        let refusal = if is_root {
-            return Ok(self.client.clone());
-        } else if needs_certificate {
+        let auth_changes = self.member.node().log.find_unapplied(enables_auth).await;
+        let matters = |enables: &bool| *enables || is_auth_enabled;
+        let refusal = if needs_certificate && !is_auth_enabled {
             "this call needs the client certificate of root, and --client-cert-auth"
-        } else if self.member.node().log.find_unapplied(enables_auth).await != Some(Vec::new()) {
-            "authentication may have been enabled, but this member cannot check a login yet"
+        } else if auth_changes.is_none_or(|changes| changes.iter().any(matters)) {
+            "users or roles may have changed, so this member cannot check a login yet"
         } else {
-            return Ok(self.client.clone());
+            return Ok(());
         };
         let text = format!("{refusal}. Otherwise, start the member once with --force-new-cluster");
         Err(Status::new(Code::PermissionDenied, text))

@@ -232,6 +232,13 @@ async fn real_member_elects_no_copy_and_can_continue_alone() {
     drill.start(0, Side::Real);
     drill.start(WRONG, Side::Drill);
     drill.cluster.members[0].until_line(FORKED, TIMEOUT).await;
+    // Regression: the real member advised continuing with the drill's newer entries, and that succeeded.
+    for at in [0, WRONG] {
+        let member = &drill.cluster.members[at];
+        member.until_line(NO_LEADER, TIMEOUT).await;
+        let error = try_ctl(member.endpoint(), "member continue-alone --yes").unwrap_err();
+        assert!(error.contains("has committed other entries"), "{error}");
+    }
     drill.start(1, Side::Real);
     drill.cluster.members[1].until_ready().await;
     assert_taken_out_in_time(&drill.cluster.members[WRONG], clock::now()).await;
