@@ -18,6 +18,8 @@ use quorate_base::data_dir::names::{
     DATABASE, RESTORE, RESTORE_OPTIONS, STATE, UNFINISHED_RESTORE,
 };
 use quorate_raft::{BaseSnapshot, Moment, Restore};
+use quorate_state::revision;
+use quorate_tasks::clock;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -40,9 +42,8 @@ struct RestoreOptions {
     /// Missing for a copy, which keeps its revisions.
     #[serde(default)]
     bump_revision: i64,
-    /// Whether the amount was derived from the clock, so that another member's amount is as good.
-    #[serde(default)]
-    bump_follows_clock: bool,
+    /// The resulting revision, if it was derived from the clock. Another member's amount is then as good.
+    skips_to: Option<u64>,
     mark_compacted: bool,
     #[serde(default)]
     copy: bool,
@@ -55,6 +56,15 @@ struct RestoreOptions {
     /// The time of the last write in that history's chosen moment.
     #[serde(default)]
     last_write_ms: u64,
+}
+
+impl RestoreOptions {
+    /// The number of revisions to skip now. Another recovery may have used those that were unused when the restore ran.
+    fn current_bump(&self) -> i64 {
+        let clock = revision::of_clock(clock::unix_ms());
+        let passed = self.skips_to.map_or(0, |skips_to| clock.saturating_sub(skips_to));
+        self.bump_revision.saturating_add_unsigned(passed)
+    }
 }
 
 /// Whether a restore into the data directory has begun, and has not succeeded.
@@ -108,13 +118,9 @@ pub(crate) fn find(config: &Config) -> Result<Option<DataImport>, DataImportErro
         check_schemes(restored, config).map_err(|reason| DataImportError::new(&path, reason))?;
     }
     let last_write_ms = options.last_write_ms;
-    let bump = if options.bump_follows_clock {
-        "clock".to_owned()
-    } else {
-        options.bump_revision.to_string()
-    };
-    let RestoreOptions { bump_revision, mark_compacted, copy, sha256, position, history, .. } =
-        options;
+    let bump = options.skips_to.map_or(options.bump_revision.to_string(), |_| "clock".to_owned());
+    let bump_revision = options.current_bump();
+    let RestoreOptions { mark_compacted, copy, sha256, position, history, .. } = options;
     let file = dir.join(if position.is_some() { STATE } else { DATABASE });
     let ((term, index), incarnation) = match position {
         Some(position) => (position, 0),

@@ -379,6 +379,33 @@ async fn backup_is_compared_with_a_survivor_by_its_log_index() {
     assert_fails(&endpoints[0], "member continue-alone", &format!("log index {kept},"));
 }
 
+/// Regression: the revision was chosen when the restore ran, so it was below that of a later recovery.
+#[tokio::test]
+#[ignore = "slow"]
+async fn restore_that_starts_late_exceeds_the_recoveries_in_between() {
+    let scratch = TempDir::new().unwrap();
+    let file = scratch.path().join("snapshot.db");
+    let source = Server::start_alone(&program_under_test());
+    fs::write(&file, save(source.endpoint()).await).unwrap();
+    let [early, late] = ["early", "late"].map(|name| {
+        let launch = Launch::alone(&program_under_test(), &scratch.path().join(name), &[]);
+        let MemberAddresses { name, peer_url, .. } = &launch.addresses;
+        let mut restore = Command::new(quoratectl());
+        restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&launch.data_dir);
+        restore.args(["--name", name, "--initial-cluster", &format!("{name}={peer_url}")]);
+        output(restore.args(["--initial-advertise-peer-urls", peer_url]));
+        launch
+    });
+    let mut last = 0;
+    for launch in [late, early] {
+        let mut member = Server::launch(launch);
+        member.until_ready().await;
+        let revision = write(&member, "k").await;
+        assert!(revision > last, "{revision} after {last}");
+        last = revision;
+    }
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn members_that_restore_one_file_skip_to_one_unused_revision() {

@@ -351,6 +351,7 @@ pub(crate) async fn restore(
                 eprintln!("History {}", histories.describe(history));
             }
             let mut bump_revision = options.bump_revision;
+            let mut skips_to = None;
             if bump_revision == 0 && !options.keep_revision {
                 let own = Point {
                     index: 0,
@@ -360,14 +361,17 @@ pub(crate) async fn restore(
                 let revision =
                     unused_revision(own, &known_points(&store, &catalog, own, dir), Time::now())?;
                 bump_revision = revision - own.revision.cast_unsigned();
+                // The cluster still runs beside a prepared restore, and may itself skip ahead before that takes effect.
+                skips_to = is_prepared.then_some(revision);
+                let at_least = if is_prepared { "at least " } else { "" };
                 writeln!(
                     report,
-                    "The revision advances to {revision}. To restore the same on another member, add: \
+                    "The revision advances to {at_least}{revision}. To restore the same on another member, add: \
                      --bump-revision={bump_revision} --mark-compacted"
                 )?;
             }
             result["bump_revision"] = bump_revision.into();
-            Ok(Source { bump_revision, ..fetched.source })
+            Ok(Source { bump_revision, skips_to, ..fetched.source })
         })?;
         let data_dir = options.data_dir().display().to_string();
         if is_json {

@@ -108,8 +108,9 @@ pub(crate) struct Source {
     pub(crate) last_write_ms: u64,
     /// The number of revisions to skip. Unless it is 0, all older revisions are compacted.
     pub(crate) bump_revision: u64,
-    /// Whether the members may agree on another member's number, because each has derived it from its clock.
-    pub(crate) bump_follows_clock: bool,
+    /// The resulting revision, if it was derived from the clock. The member then adds the time until it starts, and the
+    /// members may agree on another member's number.
+    pub(crate) skips_to: Option<u64>,
     /// The voters of a rebuilt state; `None` for a snapshot file.
     pub(crate) members: Option<Members>,
     /// Whether the cluster starts as a copy of the one that wrote the file.
@@ -210,7 +211,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
         }
         let revision = file::store_revision(&dir.join(DATABASE))?.cast_unsigned();
         let unused = *skips_to.insert(unused_revision(revision)?);
-        Ok(Source { bump_revision: unused - revision, bump_follows_clock: true, ..source })
+        Ok(Source { bump_revision: unused - revision, skips_to: Some(unused), ..source })
     })?;
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
     if let Some(revision) = skips_to {
@@ -298,8 +299,8 @@ pub(crate) fn create(
             true => plan["copy"] = true.into(),
             false => plan["bump-revision"] = source.bump_revision.into(),
         }
-        if source.bump_follows_clock {
-            plan["bump-follows-clock"] = true.into();
+        if let Some(revision) = source.skips_to {
+            plan["skips-to"] = revision.into();
         }
         if args.members_from_settings {
             plan["members-from-settings"] = true.into();
