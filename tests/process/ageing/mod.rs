@@ -201,7 +201,7 @@ impl Run {
 
     async fn rotate_leader(&self, began: Instant) {
         let term = self.length / (SAMPLES / WINDOW * MEMBERS) as u32;
-        for turn in 1.. {
+        for turn in 1..u32::MAX {
             sleep_until((began + term * turn).into()).await;
             etcd::make_leader(&self.cluster, turn as usize % MEMBERS).await;
         }

@@ -57,7 +57,7 @@ async fn switch_is_killed_after(program: &Path, step: &str) {
     let to = trial.to();
     let acknowledged = RefCell::new(Vec::new());
     let writer = async {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             let key = format!("k{number}");
             let written = try_put(&from, &key).await;
             acknowledged.borrow_mut().extend(written.map(|revision| (key, revision)));
