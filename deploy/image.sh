@@ -67,10 +67,17 @@ chmod 755 "$root"/usr/local/bin/*
 ln -s quorate "$root/usr/local/bin/etcd"
 ln -s quoratectl "$root/usr/local/bin/etcdctl"
 ln -s quoratectl "$root/usr/local/bin/etcdutl"
-# The loader and the libraries, where the programs look for them.
-for library in $(ldd "$server" "$client" | grep -o '/[^ ]*' | grep -v ':$' | sort -u); do
-    install -D -m 755 "$library" "$root$library"
-done
+# The loader goes where the programs look for it. All libraries go beside the C library, because the image has no
+# ld.so.cache that could name other directories.
+libraries=$(ldd "$server" "$client")
+system_directory=$(dirname "$(awk '$1 ~ /^libc\.so/ { print $3; exit }' <<<"$libraries")")
+while read -r name _ path _; do
+    case $name in
+        *: | linux-vdso*) ;;
+        /*) install -D -m 755 "$name" "$root$name" ;;
+        *) install -D -m 755 "$path" "$root$system_directory/$name" ;;
+    esac
+done <<<"$libraries"
 # For buckets with HTTPS. The order must not depend on the locale, and awk adds missing final newlines.
 printf '%s\0' "${cas[@]}" | LC_ALL=C sort -z | xargs -0 awk 1 >"$root/etc/ssl/certs/ca-certificates.crt"
 install -D -m 644 -t "$root/usr/share/doc/quorate" "$repository/LICENSE"
