@@ -4,31 +4,31 @@
 //! variables, standard output and exit codes are identical (`tests/interop/ctl_compare.sh`). It also has commands that
 //! etcdctl lacks, such as `backup`, `migrate`, `top` and `ls`.
 //!
-//! This file parses the command line and runs one of [`commands`]. The command turns its flags into a request,
-//! [`client`] sends it to a member, and [`mod@print`] writes the response in the requested format.
+//! This file parses the command line and runs one of `commands`. The command turns its flags into a request,
+//! `client` sends it to a member, and `print` writes the response in the requested format.
 //!
-//! The larger commands have folders of their own, which do not import from [`commands`]:
+//! The larger commands have folders of their own, which do not import from `commands`:
 //!
-//! - [`backup`]: backups on a schedule or continuously, in a directory or a bucket
-//! - [`snapshot`]: downloads and reads snapshot files
-//! - [`restore`]: writes data directories, from both
-//! - [`migrate`]: copies a running etcd, Quorate, Redis or ZooKeeper; also `make-mirror`
-//! - [`import`]: `import`, `export`, `copy` and `undo`
-//! - [`sync`]: keeps files equal to the keys with a prefix
-//! - [`supervisor`]: runs the program of `lock` and `elect`, and stops it in time
+//! - `backup`: backups on a schedule or continuously, in a directory or a bucket
+//! - `snapshot`: downloads and reads snapshot files
+//! - `restore`: writes data directories, from both
+//! - `migrate`: copies a running etcd, Quorate, Redis or ZooKeeper; also `make-mirror`
+//! - `import`: `import`, `export`, `copy` and `undo`
+//! - `sync`: keeps files equal to the keys with a prefix
+//! - `supervisor`: runs the program of `lock` and `elect`, and stops it in time
 //!
 //! The remaining modules support all commands:
 //!
-//! - [`keys`]: paths, earlier revisions, differences and rollouts
-//! - [`flags`]: global flags, environment variables, and etcdctl's flag syntax
-//! - [`help`]: the overview of all commands
-//! - [`error`]: errors with etcdctl's texts and exit codes
-//! - [`hints`]: suggestions that are printed below an error
-//! - [`terminal`]: prompts, colours, progress, signals and child processes
-//! - [`go`]: strings, numbers, durations and sizes in Go's formats
-//! - [`duration`]: durations in flags
-//! - [`calendar`]: timestamps as text
-//! - [`local`]: files that commands write
+//! - `keys`: paths, earlier revisions, differences and rollouts
+//! - `flags`: global flags, environment variables, and etcdctl's flag syntax
+//! - `help`: the overview of all commands
+//! - `error`: errors with etcdctl's texts and exit codes
+//! - `hints`: suggestions that are printed below an error
+//! - `terminal`: prompts, colours, progress, signals and child processes
+//! - `go`: strings, numbers, durations and sizes in Go's formats
+//! - `duration`: durations in flags
+//! - `calendar`: timestamps as text
+//! - `local`: files that commands write
 
 mod backup;
 mod calendar;
