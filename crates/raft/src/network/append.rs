@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
 use crate::codec;
-use crate::peers::{PeerChannel, Traffic, wire};
+use crate::peers::{PeerChannel, Traffic, incarnation_in, wire};
 use crate::types::TypeConfig;
 
 /// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
@@ -121,6 +121,7 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
             });
             let requests = read_ahead(requests, move |request| announcer.after(target, request));
             let mut call = self.peers.request(self.target, requests);
+            let has_incarnation = incarnation_in(call.metadata()) != 0;
             self.peers.health().write_briefing(self.target, call.metadata_mut());
             let opened =
                 tokio::time::timeout(self.peers.timeouts().silence(), client.append(call)).await;
@@ -133,8 +134,14 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
                 Ok(Err(status)) => return Err(self.stream_failed(&in_flight, &status)),
                 Err(_) => return Err(self.delivery_failed(&no_acknowledgement())),
             };
-            let responses =
-                AppendResponses { client: self, channel, responses, in_flight, window: closer };
+            let responses = AppendResponses {
+                client: self,
+                channel,
+                responses,
+                in_flight,
+                window: closer,
+                has_incarnation,
+            };
             // The first error ends the stream.
             let results = stream::unfold(Some(responses), |responses| async move {
                 let mut responses = responses?;
@@ -321,6 +328,8 @@ struct AppendResponses<'s> {
     responses: tonic::Streaming<AppendResponse>,
     in_flight: Arc<Mutex<InFlightAppends>>,
     window: WindowCloser,
+    /// Whether the call has named an incarnation. Otherwise the follower may belong to an earlier cluster.
+    has_incarnation: bool,
 }
 
 impl AppendResponses<'_> {
@@ -371,7 +380,9 @@ impl AppendResponses<'_> {
                     if status.code() == tonic::Code::FailedPrecondition {
                         // The follower has committed a conflicting entry; see `replica/forks.rs`.
                         peers.stale_disk().report_conflict(*target);
-                        comparison.record_contradiction(*target);
+                        if self.has_incarnation {
+                            comparison.record_contradiction(*target);
+                        }
                     }
                     return Some(Err(Unreachable::new(&status).into()));
                 }

@@ -494,7 +494,8 @@ impl Peers {
         // started with `--force-new-cluster`, and each has removed the other.
         let knows_target = to == self.member_id || self.removed_members.contains(to);
         if knows_target && self.removed_members.contains(from) {
-            return Err(self.removed_members.refusal(from, &self.version));
+            let has_data = incarnation_in(metadata) != 0;
+            return Err(self.removed_members.refusal(from, has_data, &self.version));
         }
         if to != self.member_id || from == self.member_id {
             let text = format!("this is member {:x}, not {to:x}", self.member_id);

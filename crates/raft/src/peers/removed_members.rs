@@ -78,9 +78,10 @@ impl RemovedMembers {
         self.removed.read().contains(&member)
     }
 
-    /// The response to the removed `member`. It makes that member stop, unless this member's data is in doubt.
-    pub(super) fn refusal(&self, member: u64, version: &PeerVersion) -> Status {
-        if !self.is_confirmed.load(Relaxed) && !self.settled.read().contains(&member) {
+    /// The response to the removed `member`. It makes that member stop, unless that `has_data`, and this member's own
+    /// data is in doubt.
+    pub(super) fn refusal(&self, member: u64, has_data: bool, version: &PeerVersion) -> Status {
+        if has_data && !self.is_confirmed.load(Relaxed) && !self.settled.read().contains(&member) {
             return Status::failed_precondition(format!(
                 "member {:x} has had no leader since it started, and its data does not list the caller",
                 self.member_id
@@ -137,9 +138,9 @@ mod tests {
         assert!(!receiver.contains(2));
         receiver.set(&[7, 2]);
         assert!(receiver.contains(2) && !receiver.contains(3));
-        assert!(!RemovedMembers::is_refusal(&receiver.refusal(2, &version)));
+        assert!(!RemovedMembers::is_refusal(&receiver.refusal(2, true, &version)));
         receiver.confirm();
-        let refusal = receiver.refusal(2, &version).into_http::<tonic::body::Body>();
+        let refusal = receiver.refusal(2, true, &version).into_http::<tonic::body::Body>();
         assert!(caller.wait_removed().now_or_never().is_none());
         caller.check_response(&HeaderMap::new(), &version);
         assert!(caller.wait_removed().now_or_never().is_none());
