@@ -112,7 +112,7 @@ impl Backups {
             let backend = Arc::clone(state.backend());
             Ok::<_, Error>(StateCopy {
                 digest,
-                reader: SnapshotReader::new(&state),
+                reader: SnapshotReader::for_backup(&state),
                 backend,
                 _memory: memory,
             })

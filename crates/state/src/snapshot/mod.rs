@@ -68,6 +68,14 @@ impl SnapshotReader {
         }
     }
 
+    /// Creates a snapshot for a backup. It lacks the leaderships, because a restored cluster begins a new log.
+    pub fn for_backup(state: &State) -> Self {
+        let mut reader = SnapshotReader::new(state);
+        let is_needed = |(key, value): &StoredPair| schema::decode_leadership(key, value).is_none();
+        reader.metadata = Vec::from_iter(reader.metadata.filter(is_needed)).into_iter();
+        reader
+    }
+
     /// The position of the last log entry in the snapshot.
     pub fn position(&self) -> Option<Position> {
         self.progress.map(|progress| progress.position)
