@@ -537,7 +537,7 @@ pub struct Cluster {
     /// From level 8 on: ordered by user.
     #[prost(message, repeated, tag = "12")]
     pub logouts: ::prost::alloc::vec::Vec<Logouts>,
-    /// From level 8 on: the first so many of `removed` were removed by force, or before that level.
+    /// From level 8 on: the length of the prefix of `removed` that was removed by force or before level 8.
     #[prost(uint32, tag = "13")]
     pub settled_removals: u32,
 }

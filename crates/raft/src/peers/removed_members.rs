@@ -6,8 +6,8 @@
 //! have forgotten its votes.
 //!
 //! This member's volume may be from a copy of the cluster, which has removed members that the real one still has. So
-//! it tells a member to stop only once it has led or followed a leader since its start. A forced removal is told at
-//! once, because the removed members may be a majority of their own.
+//! it tells a removed member to stop only after it has itself been leader or follower since it started. It reports a
+//! forced removal at once, because the removed members may be a majority of their own.
 //!
 //! A member that was told records that in its log. Otherwise such a majority would serve again after a restart, while
 //! the others are away.
