@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, Either, select};
 use prost::Message;
 use tokio::time::{Sleep, sleep, timeout};
+use tonic::metadata::{Binary, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use crate::clock::now;
@@ -49,6 +50,8 @@ pub enum Repeat {
 #[derive(Clone)]
 pub struct Client {
     pub(crate) current: Arc<Current>,
+    /// See [`Client::with_message`]. Boxed, to keep a client small.
+    pub(crate) message: Option<Box<MetadataValue<Binary>>>,
 }
 
 /// What the client does after a failed attempt.
@@ -62,7 +65,7 @@ enum Next {
 /// The low-level methods on which the other methods are built; see [`raw`](crate::raw).
 impl Client {
     pub(crate) fn new(connector: Connector) -> Self {
-        Self { current: Current::new(connector) }
+        Self { current: Current::new(connector), message: None }
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -189,6 +192,9 @@ impl Client {
         if self.settings().waits_for_leader {
             require_leader(&mut request);
         }
+        if let Some(message) = &self.message {
+            request.metadata_mut().insert_bin("quorate-message-bin", (**message).clone());
+        }
         request
     }
 
@@ -267,7 +273,7 @@ impl<'c> Call<'c> {
         }
     }
 
-    /// The session for the next attempt.
+    /// The session for the next attempt. If the client has a message, the session's member stores it.
     fn next_session(&mut self) -> BoxFuture<'_, Result<Session, Error>> {
         Box::pin(async move {
             let current = &self.client.current;
@@ -276,6 +282,11 @@ impl<'c> Call<'c> {
                     // Retry the login. Concurrent calls share one login, whose timeout counts from the call that
                     // started it. A call that joined later may still have time left.
                     Err(error) if current.connector.is_login_temporary(&error) => {}
+                    Ok(session) if self.client.message.is_some() && !session.stores_messages() => {
+                        if !self.client.ask_for_messages(self.begun).await? {
+                            return Err(Error::MessagesUnsupported);
+                        }
+                    }
                     session => return session,
                 }
             }

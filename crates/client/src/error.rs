@@ -53,6 +53,11 @@ pub enum Error {
         /// Describes what the candidate was waiting for.
         blocker: String,
     },
+    /// The cluster would not store the [message](crate::Client::with_message), so the request was not sent.
+    #[error(
+        "the cluster cannot store a message, so nothing was written; messages need Quorate at feature level 8"
+    )]
+    MessagesUnsupported,
 }
 
 impl Error {

@@ -11,6 +11,7 @@ mod error;
 mod history;
 mod key_value;
 mod kv;
+mod message;
 mod once;
 mod pages;
 mod position;

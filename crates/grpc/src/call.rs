@@ -40,8 +40,31 @@ pub struct Call {
     pub deadline: Option<Instant>,
     /// The client's credentials.
     pub credentials: Credentials,
-    /// From `quorate-request-id`. Boxed, to keep the future of every call small.
-    pub request_id: Option<Box<HeaderValue>>,
+    /// `None` if the call has no such metadata. Boxed, to keep the future of every call small.
+    pub write: Option<Box<WriteMetadata>>,
+}
+
+/// The metadata that Quorate defines for writes.
+#[derive(Debug, Clone, Default)]
+pub struct WriteMetadata {
+    /// From `quorate-request-id`.
+    pub request_id: Option<HeaderValue>,
+    /// From `quorate-message`.
+    pub message: Option<HeaderValue>,
+    /// From `quorate-message-bin`, still in base64.
+    pub message_base64: Option<HeaderValue>,
+}
+
+impl WriteMetadata {
+    /// Keeps the first value of each header.
+    fn add(&mut self, name: &str, value: &HeaderValue) {
+        let field = match name {
+            "quorate-request-id" => &mut self.request_id,
+            "quorate-message" => &mut self.message,
+            _ => &mut self.message_base64,
+        };
+        field.get_or_insert_with(|| value.clone());
+    }
 }
 
 /// The common name of a client's verified certificate, as an extension of its requests.
@@ -98,7 +121,7 @@ impl Call {
             is_from_page: false,
             deadline: None,
             credentials: Credentials { token: None, common_name: head.extensions.get().cloned() },
-            request_id: None,
+            write: None,
         };
         let mut authorization = None;
         let mut timeout = None;
@@ -119,8 +142,8 @@ impl Call {
                 "token" => {
                     call.credentials.token.get_or_insert_with(|| value.clone());
                 }
-                "quorate-request-id" => {
-                    call.request_id.get_or_insert_with(|| Box::new(value.clone()));
+                name @ ("quorate-request-id" | "quorate-message" | "quorate-message-bin") => {
+                    call.write.get_or_insert_default().add(name, value);
                 }
                 "origin" => call.is_from_page = true,
                 "authorization" => _ = authorization.get_or_insert(value),

@@ -32,7 +32,7 @@ mod unknown_fields;
 pub use body::Body;
 pub use body_receiver::{IncomingBody, ReceiveError};
 pub use call::CommonName;
-pub use call::{Call, Credentials, quoted};
+pub use call::{Call, Credentials, WriteMetadata, quoted};
 pub use deadline::Deadlines;
 pub use message::RequestBody;
 pub use message::{

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_proto::MESSAGE_BYTES_MAX;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
 use quorate_state::{Caller, Credential, Tracker};
@@ -22,6 +23,8 @@ pub struct Client {
     note: Option<Arc<Note>>,
     /// See [`Command::request`]; empty unless the current request has an id.
     request: Bytes,
+    /// See [`Command::message`]. The pointer is thin, to keep the future of every call small.
+    message: Option<Arc<String>>,
     /// Identifies a connection whose client caches keys. All other clients have the default value.
     tracker: Tracker,
     /// Whether the current request has passed the rate limit already.
@@ -46,6 +49,7 @@ impl Client {
             address: None,
             note: None,
             request: Bytes::new(),
+            message: None,
             tracker: Tracker::default(),
             is_admitted: false,
         }
@@ -102,6 +106,17 @@ impl Client {
         Client { request, ..self.clone() }
     }
 
+    /// The same client, for a write whose revision is stored with `message`. The caller has checked its size.
+    pub fn with_message(&self, message: String) -> Client {
+        debug_assert!(message.len() <= MESSAGE_BYTES_MAX, "every member stores it");
+        Client { message: Some(Arc::new(message)), ..self.clone() }
+    }
+
+    /// The message of the current request; empty if it has none.
+    pub fn message(&self) -> &str {
+        self.message.as_deref().map_or("", String::as_str)
+    }
+
     pub(super) fn has_request_id(&self) -> bool {
         !self.request.is_empty()
     }
@@ -133,7 +148,8 @@ impl Client {
 
     /// Creates a command with `body` and the caller's credentials.
     pub(super) fn command(&self, body: Body) -> Command {
-        let command = Command { request: self.request.clone(), ..Command::from(body) };
+        let message = self.message().to_owned();
+        let command = Command { request: self.request.clone(), message, ..Command::from(body) };
         match &self.caller {
             Caller::Anonymous => command,
             Caller::Member => Command { is_own: true, ..command },

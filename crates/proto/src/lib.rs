@@ -17,6 +17,9 @@ pub mod descriptors;
 pub mod reason;
 mod unary;
 
+/// The maximum size of the message that says why a revision was written.
+pub const MESSAGE_BYTES_MAX: usize = 256;
+
 /// Stored key-value pairs and watch events.
 pub mod mvccpb {
     include!("generated/mvccpb.rs");
@@ -67,5 +70,12 @@ impl From<quorate::command::command::Body> for quorate::command::Command {
     /// A command without a user.
     fn from(body: quorate::command::command::Body) -> Self {
         quorate::command::Command { body: Some(body), ..Default::default() }
+    }
+}
+
+impl quorate::operate::ListWithMessagesResponse {
+    /// The message of `revision`, if it is listed and has one.
+    pub fn message_of(&self, revision: i64) -> Option<&str> {
+        self.messages.iter().find(|it| it.revision == revision).map(|it| &it.text[..])
     }
 }

@@ -13,8 +13,8 @@ use crate::kv::write::{Changes, PendingWrites};
 use crate::level::V0_9;
 use crate::records::Layout;
 use crate::requests::RequestKey;
-use crate::stamps::{Author, NewRevision};
-use crate::{Applied, EntryReads, Position, Response, State, command, schema};
+use crate::stamps::{Author, NewRevision, message_bytes};
+use crate::{Applied, Cost, EntryReads, Position, Response, State, command, schema};
 
 /// A log entry with commands, and all else that their effect depends on.
 #[derive(Debug)]
@@ -160,17 +160,29 @@ impl State {
         assert!(may_jump || self.revision == before + raised, "a change makes one revision");
         assert!(outcome.is_ok() || !is_changed, "a refused command changes nothing");
         if is_changed && !is_copied && self.time_of_day_ms != 0 {
-            let new = NewRevision {
-                revision: self.revision,
-                unix_ms: self.time_of_day_ms,
-                author: Author::of(command),
-                records: changes.count,
-            };
-            self.stamps.add(new, &mut pending.metadata);
+            self.stamp(command, changes.count, pending);
         }
         let events_omitted = changes.events_omitted;
         let events = changes.events;
         Ok(Applied { outcome, revision: self.revision, events, events_omitted })
+    }
+
+    /// Adds the stamp of the revision that `command` has just written with this many `records`.
+    fn stamp(&mut self, command: &Command, records: usize, pending: &mut PendingWrites) {
+        let message = self.message_of(command);
+        if !message.is_empty() {
+            let bytes = message_bytes(message.as_bytes());
+            self.index.count_message(self.revision, bytes);
+            self.meter.record(Cost { disk_bytes: bytes, ..Cost::default() });
+        }
+        let new = NewRevision {
+            revision: self.revision,
+            unix_ms: self.time_of_day_ms,
+            author: Author::of(command),
+            message,
+            records,
+        };
+        self.stamps.add(new, &mut pending.metadata);
     }
 
     /// Stores the entry's changes together with its position and the digest.

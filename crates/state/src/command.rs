@@ -235,6 +235,9 @@ pub(crate) fn execute(
     pending: &mut PendingWrites,
     changes: &mut Changes,
 ) -> Result<Result<Response, RequestError>, StorageError> {
+    if !state.admits_message(command) {
+        return Ok(Err(RequestError::HistoryFull));
+    }
     let outcome = match &command.body {
         Some(Body::Put(request)) => {
             state.in_txn(pending, changes, |txn| apply_put(txn, request))?.map(Response::Operation)

@@ -22,7 +22,7 @@
 //! | `limits`, `shares` | what a log entry may use; how the APIs divide the memory |
 //! | `cost` | estimates of the time and the disk space that a command needs |
 //! | `kv`, `mvcc`, `revision` | etcd's keys: reads, writes, transactions and history; their index |
-//! | `stamps` | the time and the author of each revision |
+//! | `stamps` | the time, the author and the message of each revision |
 //! | `requests` | writes with a request id, which take effect once |
 //! | `lease`, `queue_calls` | leases and their keys; the calls that wait for a lock or in an election |
 //! | `compact`, `retention` | deletion of history; history that outlives it |

@@ -8,7 +8,7 @@
 //! one.
 //!
 //! In the history, an update counts as 48 bytes, or as 96 if its pair exceeds 512 bytes. A deleted key counts as its
-//! length plus 112 bytes, or as 96 once it is created again.
+//! length plus 112 bytes, or as 96 once it is created again. A message counts as its length plus 96 bytes.
 
 pub use quorate_proto::quorate::command::Limits;
 
@@ -78,10 +78,10 @@ impl State {
         if fits { Ok(()) } else { Err(Exceeded::Share) }
     }
 
-    /// The memory of etcd's earlier versions and deleted keys, and of the locations of long values. It depends on this
-    /// member's progress in compacting, so no result may depend on it.
+    /// The memory of etcd's earlier versions and deleted keys, of messages, and of the locations of long values. It
+    /// depends on this member's progress in compacting, so no result may depend on it.
     pub fn history_memory_bytes(&self) -> u64 {
-        self.index.usage().history_bytes
+        self.index.usage().history_bytes + self.stamps.messages.memory_bytes()
     }
 
     /// The part of [`State::history_memory_bytes`] that has a share: the history above the compact revision.
@@ -119,6 +119,12 @@ impl State {
         let reserve_bytes = limits.reserve_bytes.saturating_mul(priority as u64);
         self.history_share_bytes(limits)
             .is_none_or(|share| self.uncompacted_bytes() < share.saturating_add(reserve_bytes))
+    }
+
+    /// Whether the history has room for the message of `command`, if it has one. Deletions and locks are admitted
+    /// beyond the share, but their messages are not.
+    pub(crate) fn admits_message(&self, command: &Command) -> bool {
+        self.message_of(command).is_empty() || self.history_admits(Priority::Data)
     }
 
     /// The size of the tombstones that the end of all leases would write. The member has to keep disk space for them.

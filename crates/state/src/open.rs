@@ -35,7 +35,7 @@ use crate::models::all::Models;
 use crate::queue_calls::QueueCalls;
 use crate::requests::Requests;
 use crate::retention::Retention;
-use crate::stamps::StampLoader;
+use crate::stamps::{StampLoader, message_bytes};
 use quorate_proto::quorate::command::{Cluster, PublishMember};
 use quorate_storage::memory::Memory;
 use quorate_storage::{Backend, Batch, StorageError};
@@ -69,7 +69,11 @@ impl State {
             leases.note_record(record.key, record.lease);
             stamps.note_record(record.version.main);
         };
-        let index = load_index(&*backend, options, revision, requested, &mut note_record)?;
+        let mut index = load_index(&*backend, options, revision, requested, &mut note_record)?;
+        let stamps = stamps.finish(&*backend, revision)?;
+        for (revision, text) in stamps.messages.iter() {
+            index.count_message(revision, message_bytes(text));
+        }
         // Data imported from etcd may contain keys whose lease no longer exists. Such keys never expire. A copy also
         // gets keys before their leases.
         leases.attach_keys(cluster.inherited)?;
@@ -90,7 +94,7 @@ impl State {
             pins: Pins::default(),
             unmigrated,
             models,
-            stamps: stamps.finish(&*backend, revision)?,
+            stamps,
             requests: Requests::read(&*backend)?,
             retention: Arc::new(Retention::read(&*backend)?),
             queue_calls: QueueCalls::read(&*backend)?,

@@ -13,6 +13,7 @@
 //! mformat                                 →  the number of this layout  (1 byte)
 //! mmember/ <id: 8 bytes BE>               →  encoded quorate.command.PublishMember
 //! mmembership                             →  raft's membership, opaque to the state
+//! mmessage/ <revision: 8 BE>              →  the message of a revision, see `stamps/messages.rs`
 //! mpartial                                →  nothing; exists while an entry is partly stored, see `kv/partial.rs`
 //! mposition                               →  index, term, leader, clock, revision; from level 7 the digest (u64 BE each)
 //! mqueue/ <key>                           →  the calls that wait with an entry (8 BE each), see `queue_calls`
@@ -60,6 +61,8 @@ const LEASE_END: &[u8] = b"mlease0";
 const MEMBER_PREFIX: &[u8] = b"mmember/";
 const MEMBER_END: &[u8] = b"mmember0";
 
+const MESSAGE_PREFIX: &[u8] = b"mmessage/";
+const MESSAGE_END: &[u8] = b"mmessage0";
 const RENEWALS_PREFIX: &[u8] = b"mrenew/";
 const RENEWALS_END: &[u8] = b"mrenew0";
 const REQUESTS_PREFIX: &[u8] = b"mrequest/";
@@ -291,6 +294,21 @@ pub(super) const fn staged_keys() -> (&'static [u8], &'static [u8]) {
     (STAGED_PREFIX, STAGED_END)
 }
 
+/// The storage key of the message of `revision`.
+pub(super) fn message_key(revision: i64) -> Bytes {
+    Bytes::from([MESSAGE_PREFIX, &revision.to_be_bytes()].concat())
+}
+
+/// The revision in a [`message_key`].
+pub(super) fn message_revision(key: &[u8]) -> Option<i64> {
+    Some(i64::from_be_bytes(key.strip_prefix(MESSAGE_PREFIX)?.try_into().ok()?))
+}
+
+/// The range of all [`message_key`]s.
+pub(super) const fn message_keys() -> (&'static [u8], &'static [u8]) {
+    (MESSAGE_PREFIX, MESSAGE_END)
+}
+
 /// The storage key of a block of stamps.
 pub(super) fn stamps_key(number: i64) -> Bytes {
     Bytes::from([STAMPS_PREFIX, &number.to_be_bytes()].concat())
@@ -365,6 +383,7 @@ pub(super) fn is_known(key: &[u8]) -> bool {
         || renewals_index(key).is_some()
         || requests_index(key).is_some()
         || stamps_number(key).is_some()
+        || message_revision(key).is_some()
         || auth_pair(key).is_some()
         || key.strip_prefix(MEMBER_PREFIX).is_some_and(|id| id.len() == 8)
 }

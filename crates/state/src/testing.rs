@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::command::{AuthChange, Command, RaiseLevel};
-use quorate_proto::quorate::operate::{ListChangesRequest, ListChangesResponse};
+use quorate_proto::quorate::operate::{ListChangesRequest, ListWithMessagesResponse};
 use quorate_storage::memory::Memory;
 use quorate_storage::{Backend, StorageError};
 
@@ -55,6 +55,10 @@ pub(crate) fn delete(key: &str) -> Command {
 
 pub(crate) fn by(user: &str, command: Command) -> Command {
     Command { user: user.to_owned(), ..command }
+}
+
+pub(crate) fn because(message: &str, command: Command) -> Command {
+    Command { message: message.to_owned(), ..command }
 }
 
 pub(crate) fn own(body: Body) -> Command {
@@ -169,7 +173,7 @@ impl State {
         self.change_access(Change::Enable(AuthEnableRequest {}));
     }
 
-    pub(crate) fn list(&self, request: &ListChangesRequest) -> ListChangesResponse {
+    pub(crate) fn list(&self, request: &ListChangesRequest) -> ListWithMessagesResponse {
         let mut list = ChangeList::new(self, request);
         while !list.step(self) {}
         list.finish(&**self.backend()).unwrap()

@@ -75,6 +75,7 @@ methods! {
     MemberUpdate         Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberUpdate" ["cluster/member/update"],
     MemberPromote        Unary        Root       Ignored     Usual  Never      false   "etcdserverpb.Cluster" "MemberPromote" ["cluster/member/promote"],
     ListChanges          Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.History" "List" ["history/list"],
+    ListWithMessages     Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.History" "ListWithMessages" ["history/list-with-messages"],
     RevisionAt           Unary        User       Ignored     Usual  Never      false   "quorate.operate.History" "RevisionAt" ["history/revision-at"],
     Rollback             Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.History" "Rollback" ["history/rollback"],
     RetainedRange        Unary        PerRequest Ignored     Usual  Never      false   "quorate.operate.Retention" "Range" ["retention/range"],
@@ -228,6 +229,13 @@ impl Method {
         self.is_bidi() || matches!(self, Method::Observe | Method::Lock | Method::Campaign)
     }
 
+    /// Whether a call can give the revision that it writes a message.
+    pub(super) fn takes_message(self) -> bool {
+        use Method::{DeleteRange, GuardedImport, Import, LeaseRevoke, Put, Txn};
+        matches!(self, Put | DeleteRange | Txn | LeaseRevoke | Import | GuardedImport)
+            || matches!(self, Method::Rollback | Method::RollbackUnpurged)
+    }
+
     pub(super) fn is_unary(self) -> bool {
         self.kind() == Kind::Unary
     }
@@ -305,6 +313,7 @@ impl Api {
             Method::MemberPromote => Box::pin(self.member_promote(message)).await,
             Method::MemberReplace => Box::pin(self.member_replace(message)).await,
             Method::ListChanges => Box::pin(self.list_changes(message, memory)).await,
+            Method::ListWithMessages => Box::pin(self.list_with_messages(message, memory)).await,
             Method::RevisionAt => Box::pin(self.revision_at(message)).await,
             Method::Rollback => Box::pin(self.rollback(message, memory)).await,
             retention!() => Box::pin(self.retention(method, message, memory)).await,

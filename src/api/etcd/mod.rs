@@ -3,7 +3,7 @@
 //! `methods` lists the RPCs and their handlers. A handler decodes the request, validates it, calls [`Member`] and
 //! encodes the response. Handlers keep no state between calls. Unknown methods result in grpc-go's `Unimplemented`.
 //!
-//! - `serve`: the steps that all calls share. `request_id`: writes that are safe to repeat. `long_lived`:
+//! - `serve`: the steps that all calls share. `write_metadata`: request ids and messages. `long_lived`:
 //!   credentials that change during a call. `restricted`: calls to a member that cannot become ready.
 //! - `kv`, `watch`, `lease`, `auth`, `cluster`, `maintenance` with `downgrade`: the services of the same names.
 //! - `coordination/`: locks and elections. `operate/`: Quorate's own services.
@@ -36,10 +36,10 @@ mod methods;
 mod operate;
 mod reflection;
 mod remedies;
-mod request_id;
 mod restricted;
 mod serve;
 mod watch;
+mod write_metadata;
 
 pub use methods::METHODS;
 pub(crate) use operate::{AloneRequest, AloneRequests};

@@ -232,12 +232,12 @@ impl Api {
         if is_stream {
             return self.handle_stream(call, method, message).await.map(Reply::Stream);
         }
-        let response = match &call.request_id {
+        let response = match &call.write {
             _ if method == Method::ContinueAlone => {
                 Box::pin(self.continue_alone(call, message)).await?
             }
             None => self.handle_unary(method, message, memory).await?,
-            Some(id) => Box::pin(self.handle_once(id.as_bytes(), method, message, memory)).await?,
+            Some(write) => Box::pin(self.handle_with(write, method, message, memory)).await?,
         };
         grpc::check_response_size(response.len() - grpc::PREFIX_BYTES, self.response_bytes_max())?;
         Ok(Reply::Unary(response))

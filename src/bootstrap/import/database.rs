@@ -8,7 +8,7 @@ use std::sync::Arc;
 use prost::Message;
 use quorate_etcd_files::packed::DatabaseFile;
 use quorate_etcd_files::read::{BoltError, Reader};
-use quorate_member::STAMPS_BUCKET;
+use quorate_member::{MESSAGES_BUCKET, STAMPS_BUCKET};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use quorate_proto::quorate::command::Command;
@@ -215,6 +215,7 @@ impl Backup {
                 MODELS_BUCKET if is_copy => {}
                 MODELS_BUCKET => import.model(key, value)?,
                 _ if bucket == STAMPS_BUCKET.as_bytes() => import.stamps(key, value)?,
+                _ if bucket == MESSAGES_BUCKET.as_bytes() => import.message(key, value)?,
                 _ if bucket == RETENTION_BUCKET.as_bytes() => import.retention(value)?,
                 _ if AUTH_BUCKETS.iter().any(|it| it.as_bytes() == bucket) => {
                     import.auth(bucket, key, value);

@@ -46,6 +46,8 @@ struct Model {
     /// The TTL and expiry time of each lease.
     leases: BTreeMap<i64, (i64, u64)>,
     clock: u64,
+    /// The message of each revision that was written with one.
+    messages: BTreeMap<i64, Bytes>,
 }
 
 impl Model {
@@ -492,7 +494,9 @@ fn draw_command(random: &mut Rng, model: &Model) -> Command {
             physical: false,
         }),
     };
-    Command::from(body)
+    let message =
+        if random.u8(..8) == 0 { format!("why {}", random.u32(..)) } else { String::new() };
+    Command { message, ..Command::from(body) }
 }
 
 fn plan(state: &State, commands: &[Command]) -> ApplyPlan {
@@ -595,6 +599,16 @@ fn check_leases(state: &State, model: &Model) {
     }
 }
 
+/// Checks that `state` has the messages of all uncompacted revisions and current values, and invents none.
+fn check_messages(state: &State, model: &Model) {
+    let stored = BTreeMap::from_iter(state.export_messages());
+    assert!(stored.iter().all(|(revision, text)| model.messages.get(revision) == Some(text)));
+    let current = model.current().values().map(|kv| kv.mod_revision);
+    for revision in current.chain(model.compacted + 1..=model.revision()) {
+        assert_eq!(stored.get(&revision), model.messages.get(&revision), "revision {revision}");
+    }
+}
+
 fn check_reads(state: &State, model: &Model, random: &mut Rng) {
     let request = draw_range(random, state.revision());
     let rev = request.revision;
@@ -617,7 +631,13 @@ fn check_reads(state: &State, model: &Model, random: &mut Rng) {
 pub(crate) fn states_agree_with_the_model_and_each_other() {
     let mut random = Rng::with_seed(seed());
     let stores = BTreeMap::from([(1, Store::new())]);
-    let mut model = Model { stores, compacted: -1, leases: BTreeMap::new(), clock: 0 };
+    let mut model = Model {
+        stores,
+        compacted: -1,
+        leases: BTreeMap::new(),
+        clock: 0,
+        messages: BTreeMap::new(),
+    };
     let mut one = new_state(Arc::new(Memory::new()), 150);
     let mut two = new_state(Arc::new(Memory::new()), 1 << 20);
     let mut applied_count = 0;
@@ -633,7 +653,11 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
         );
         assert_eq!(one.digest().unwrap(), two.digest().unwrap());
         for (command, applied) in commands.iter().zip(applied) {
+            let before = model.revision();
             assert_eq!(applied, model.apply(command.body.as_ref().unwrap()), "{command:?}");
+            if model.revision() > before && !command.message.is_empty() {
+                model.messages.insert(model.revision(), command.message.clone().into());
+            }
         }
         applied_count += commands.len();
         check_leases(&one, &model);
@@ -647,6 +671,8 @@ pub(crate) fn states_agree_with_the_model_and_each_other() {
             61 => one = through_snapshot(&mut one, &mut random),
             62 => {
                 lengths_agree(&one);
+                check_messages(&one, &model);
+                check_messages(&two, &model);
                 assert_eq!(hash(&one, 0), hash(&two, 0));
             }
             _ => {}

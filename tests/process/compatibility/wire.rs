@@ -276,6 +276,8 @@ fn messages_of_level_1(lines: &mut Lines) {
     let auth_revision = 7;
     let signed = Command { user, auth_revision, is_own: true, ..Command::from(Body::Auth(change)) };
     lines.message("command_auth", &signed);
+    let put = Command::from(Body::Put(PutRequest { key: "key".into(), ..PutRequest::default() }));
+    lines.message("command_with_message", &Command { message: "Größe".to_owned(), ..put });
     let arguments = vec!["set".into(), "key".into(), "value".into()];
     let redis = RedisCommands {
         commands: vec![RedisCommand { database: 3, arguments }],

@@ -46,6 +46,8 @@ struct Health {
     probe: Option<(Instant, Probe)>,
     /// When the member was asked for the lifetime of request ids, and its answer.
     request_ids: Option<(Instant, Duration)>,
+    /// Whether the member has confirmed that the cluster stores messages.
+    stores_messages: bool,
 }
 
 impl Session {
@@ -54,8 +56,12 @@ impl Session {
         endpoint: usize,
         token: Option<MetadataValue<Ascii>>,
     ) -> Self {
-        let health =
-            Arc::new(Mutex::new(Health { confirmed_at: now(), probe: None, request_ids: None }));
+        let health = Arc::new(Mutex::new(Health {
+            confirmed_at: now(),
+            probe: None,
+            request_ids: None,
+            stores_messages: false,
+        }));
         Self { channel, endpoint, token, health }
     }
 
@@ -87,6 +93,16 @@ impl Session {
     /// The time since the member was last known to be healthy.
     pub(crate) fn silence(&self) -> Duration {
         self.health.lock().confirmed_at.elapsed()
+    }
+
+    /// Records that the cluster stores messages. That lasts, because its feature level never decreases.
+    pub(crate) fn confirm_messages(&self) {
+        self.health.lock().stores_messages = true;
+    }
+
+    /// Whether the member has confirmed that the cluster stores messages.
+    pub(crate) fn stores_messages(&self) -> bool {
+        self.health.lock().stores_messages
     }
 
     /// Returns how long the cluster remembers a request id; zero if the cluster does not support request ids.

@@ -44,6 +44,8 @@ use record::Author;
 pub(super) struct AuditedWrite {
     recorder: Recorder,
     write: Write,
+    /// The client's message; empty if it has sent none.
+    message: String,
     state: Arc<StateLock>,
 }
 
@@ -89,7 +91,8 @@ impl Auditor {
         if let Write::Single(record) | Write::OfUser(record, _) = &write {
             record.log_request(&recorder.author);
         }
-        Some(Box::new(AuditedWrite { recorder, write, state }))
+        let message = client.message().to_owned();
+        Some(Box::new(AuditedWrite { recorder, write, message, state }))
     }
 
     /// A recorder for the requests of `client`.
@@ -138,7 +141,12 @@ impl AuditedWrite {
     }
 
     fn finish(self, reply: Result<&Applied, &Error>) {
-        let AuditedWrite { recorder, write, .. } = self;
-        write.records(reply, &mut |record| recorder.record(&record));
+        let AuditedWrite { recorder, write, message, .. } = self;
+        write.records(reply, &mut |mut record| {
+            if !message.is_empty() {
+                record.details.text("message", &message);
+            }
+            recorder.record(&record);
+        });
     }
 }

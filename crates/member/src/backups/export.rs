@@ -102,6 +102,9 @@ const LEASES: &str = "lease";
 /// The name of the bucket with the times and authors of revisions. etcd and earlier Quorate releases ignore it.
 pub const STAMPS_BUCKET: &str = "quorate_stamps";
 
+/// The name of the bucket with the messages of revisions. etcd and earlier Quorate releases ignore it, too.
+pub const MESSAGES_BUCKET: &str = "quorate_messages";
+
 /// Names of the large buckets, in file order.
 const MODELS: &str = "quorate";
 const HISTORY: &str = "key";
@@ -280,15 +283,19 @@ impl SnapshotFile {
             let leases: Vec<LeaseInfo> = state.leases().collect();
             let history = Export::new(&state);
             let models = state.export_models();
-            (backups.small_buckets(&state), leases, state.export_stamps(), history, models)
+            let stamps = [
+                (MESSAGES_BUCKET, state.export_messages()),
+                (STAMPS_BUCKET, state.export_stamps()),
+            ];
+            (backups.small_buckets(&state), leases, stamps, history, models)
         };
         if let Some((_, pairs)) = small.iter_mut().find(|(name, _)| *name == LEASES) {
             *pairs = encode_leases(leases);
         }
-        if !stamps.is_empty() {
+        for (name, values) in stamps.into_iter().filter(|(_, values)| !values.is_empty()) {
             let pair =
-                |(number, block): (i64, Bytes)| (number.to_be_bytes().to_vec(), block.to_vec());
-            small.push((STAMPS_BUCKET, stamps.into_iter().map(pair).collect()));
+                |(number, value): (i64, Bytes)| (number.to_be_bytes().to_vec(), value.to_vec());
+            small.push((name, values.into_iter().map(pair).collect()));
         }
         let mut sources = Sources { backups, history, models };
         let mut large = Vec::new();

@@ -13,9 +13,10 @@ use quorate_base::memory::Charge;
 use quorate_proto::quorate::command::Rollback;
 use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::operate::{
-    ListChangesRequest, ListChangesResponse, RollbackRequest, RollbackResponse,
+    ListChangesRequest, ListWithMessagesResponse, RollbackRequest, RollbackResponse,
 };
 use quorate_raft::Node;
+use quorate_state::level::V0_9;
 use quorate_state::{
     Access, Caller, ChangeList, KeyRange, ROLLBACK_BYTES_MAX, RequestError, Response, RollbackPlan,
     State,
@@ -63,7 +64,7 @@ impl KeyHistory {
         client: &Client,
         request: ListChangesRequest,
         memory: &mut Charge,
-    ) -> Result<ListChangesResponse, Error> {
+    ) -> Result<ListWithMessagesResponse, Error> {
         if request.key.is_empty() {
             return Err(RequestError::EmptyKey.into());
         }
@@ -80,7 +81,7 @@ impl KeyHistory {
         caller: &Caller,
         request: &ListChangesRequest,
         memory: &mut Charge,
-    ) -> Result<Attempt<ListChangesResponse>, Error> {
+    ) -> Result<Attempt<ListWithMessagesResponse>, Error> {
         let (mut list, revision, backend) = {
             let state = self.reads.blocking_state();
             check(&state, caller, Access::Read(KeyRange::new(&request.key, &request.range_end)))?;
@@ -99,7 +100,19 @@ impl KeyHistory {
             return Ok(Attempt::NoMemory);
         }
         let header = Some(self.reads.header(revision));
-        Ok(Attempt::Done(ListChangesResponse { header, ..list.finish(&*backend)? }))
+        Ok(Attempt::Done(ListWithMessagesResponse { header, ..list.finish(&*backend)? }))
+    }
+
+    /// Whether the cluster's feature level lets it store messages with revisions.
+    ///
+    /// # Errors
+    /// See [`Reads::barrier`](crate::Reads::barrier).
+    pub async fn stores_messages(&self, client: &Client) -> Result<bool, Error> {
+        if self.node.level() < V0_9 {
+            // This member may not have applied the entry that raises the level.
+            self.reads.barrier(client.worker()).await?;
+        }
+        Ok(self.node.level() >= V0_9)
     }
 
     /// The last revision that was written at or before `unix_ms`.

@@ -24,7 +24,7 @@ use quorate_base::memory::MemoryReservation;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::DiskReservation;
-use quorate_state::level::FLOOR;
+use quorate_state::level::{FLOOR, V0_9};
 use quorate_state::{Access, Api, Applied, RequestError, Space, properties, requests_in};
 use quorate_tasks::clock;
 use tokio::sync::oneshot;
@@ -82,7 +82,7 @@ impl Writes {
             Body::LeaseRevoke(request) if self.node.auth_revision() != 0 => Some(request.id),
             _ => None,
         };
-        let space = Space::of(&command);
+        let space = Space::of(&command).with_message(client.message());
         // The usual case: nothing has to be waited for.
         if !may_exceed_quota
             && lease_to_check.is_none()
@@ -118,7 +118,8 @@ impl Writes {
         Room { space, memory, waited }: Room,
     ) -> Result<Admitted, Error> {
         // Refuse what a member of the previous release could not apply. Below the floor, the proposer waits.
-        if properties(&command).level > self.node.level().max(FLOOR) {
+        let message_level = if client.message().is_empty() { FLOOR } else { V0_9 };
+        if properties(&command).level.max(message_level) > self.node.level().max(FLOOR) {
             return Err(Error::NotCapable);
         }
         // These commands are exempt, so that a user over the rate limit can still release locks and log out, and root

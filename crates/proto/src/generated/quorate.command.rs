@@ -95,6 +95,9 @@ pub struct Command {
     /// the hash of the request. See crates/state/src/requests.
     #[prost(bytes = "bytes", tag = "22")]
     pub request: ::prost::bytes::Bytes,
+    /// From level 8 on: why the client makes the change. It is stored with the revision. See crates/state/src/stamps.
+    #[prost(string, tag = "23")]
+    pub message: ::prost::alloc::string::String,
     #[prost(
         oneof = "command::Body",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36, 37"

@@ -45,6 +45,31 @@ pub struct ListChangesResponse {
     #[prost(int64, tag = "4")]
     pub compact_revision: i64,
 }
+/// ListChangesResponse with one more field. It is a message of its own, because a new field there would break Rust
+/// programs that build or destructure that one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListWithMessagesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+    #[prost(bool, tag = "3")]
+    pub more: bool,
+    #[prost(int64, tag = "4")]
+    pub compact_revision: i64,
+    /// One for each revision in `changes` that has a message, newest first.
+    #[prost(message, repeated, tag = "5")]
+    pub messages: ::prost::alloc::vec::Vec<RevisionMessage>,
+}
+/// Why a revision was written, in the words of its author.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevisionMessage {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// It may contain control characters.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
 /// A change of one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Change {
@@ -151,7 +176,7 @@ pub struct ListRetentionResponse {
 pub struct RetentionStatus {
     #[prost(message, optional, tag = "1")]
     pub rule: ::core::option::Option<RetentionRule>,
-    /// The size that counts towards `bytes_max`: the key and the value of each version, and about 80 bytes.
+    /// The size that counts towards `bytes_max`: the key, value and message of each version, and about 80 bytes.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
     /// The oldest revision that can be read for all keys, apart from purged ones.
@@ -3099,6 +3124,35 @@ pub mod history_client {
                 .insert(GrpcMethod::new("quorate.operate.History", "List"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Like List, but also returns the messages of the revisions. An empty request only tests whether the cluster
+        /// stores messages, and fails with FAILED_PRECONDITION during an upgrade.
+        ///
+        /// Put, DeleteRange, Txn, LeaseRevoke, rollbacks and imports take a message of up to 256 bytes of UTF-8 from the
+        /// metadata `quorate-message` or `quorate-message-bin`.
+        pub async fn list_with_messages(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWithMessagesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.History/ListWithMessages",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.History", "ListWithMessages"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Finds the revision that the store had at a time. Fails with OUT_OF_RANGE if that is compacted or unknown.
         pub async fn revision_at(
             &mut self,
@@ -3172,6 +3226,18 @@ pub mod history_server {
             request: tonic::Request<super::ListChangesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListChangesResponse>,
+            tonic::Status,
+        >;
+        /// Like List, but also returns the messages of the revisions. An empty request only tests whether the cluster
+        /// stores messages, and fails with FAILED_PRECONDITION during an upgrade.
+        ///
+        /// Put, DeleteRange, Txn, LeaseRevoke, rollbacks and imports take a message of up to 256 bytes of UTF-8 from the
+        /// metadata `quorate-message` or `quorate-message-bin`.
+        async fn list_with_messages(
+            &self,
+            request: tonic::Request<super::ListChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWithMessagesResponse>,
             tonic::Status,
         >;
         /// Finds the revision that the store had at a time. Fails with OUT_OF_RANGE if that is compacted or unknown.
@@ -3300,6 +3366,51 @@ pub mod history_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.History/ListWithMessages" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListWithMessagesSvc<T: History>(pub Arc<T>);
+                    impl<
+                        T: History,
+                    > tonic::server::UnaryService<super::ListChangesRequest>
+                    for ListWithMessagesSvc<T> {
+                        type Response = super::ListWithMessagesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as History>::list_with_messages(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListWithMessagesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

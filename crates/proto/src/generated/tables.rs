@@ -514,6 +514,17 @@ static QUORATE_OPERATE_LISTCHANGESRESPONSE: Message = Message { name: "quorate.o
     Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, is_repeated: false, oneof: "" },
     Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
 ] };
+static QUORATE_OPERATE_LISTWITHMESSAGESRESPONSE: Message = Message { name: "quorate.operate.ListWithMessagesResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+    Field { number: 2, name: "changes", json_name: "changes", kind: Kind::Message(&QUORATE_OPERATE_CHANGE), is_repeated: true, oneof: "" },
+    Field { number: 3, name: "more", json_name: "more", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "compact_revision", json_name: "compactRevision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "messages", json_name: "messages", kind: Kind::Message(&QUORATE_OPERATE_REVISIONMESSAGE), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_REVISIONMESSAGE: Message = Message { name: "quorate.operate.RevisionMessage", fields: &[
+    Field { number: 1, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "text", json_name: "text", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
 static QUORATE_OPERATE_CHANGE: Message = Message { name: "quorate.operate.Change", fields: &[
     Field { number: 1, name: "revision", json_name: "revision", kind: Kind::Int64, is_repeated: false, oneof: "" },
     Field { number: 2, name: "index", json_name: "index", kind: Kind::Uint32, is_repeated: false, oneof: "" },
@@ -907,6 +918,7 @@ pub static METHODS: &[Method] = &[
     Method { path: "/v3electionpb.Election/Observe", request: &V3ELECTIONPB_LEADERREQUEST, answer: &V3ELECTIONPB_LEADERRESPONSE, takes_stream: false, answers_stream: true },
     Method { path: "/v3electionpb.Election/Resign", request: &V3ELECTIONPB_RESIGNREQUEST, answer: &V3ELECTIONPB_RESIGNRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/List", request: &QUORATE_OPERATE_LISTCHANGESREQUEST, answer: &QUORATE_OPERATE_LISTCHANGESRESPONSE, takes_stream: false, answers_stream: false },
+    Method { path: "/quorate.operate.History/ListWithMessages", request: &QUORATE_OPERATE_LISTCHANGESREQUEST, answer: &QUORATE_OPERATE_LISTWITHMESSAGESRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/RevisionAt", request: &QUORATE_OPERATE_REVISIONATREQUEST, answer: &QUORATE_OPERATE_REVISIONATRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.History/Rollback", request: &QUORATE_OPERATE_ROLLBACKREQUEST, answer: &QUORATE_OPERATE_ROLLBACKRESPONSE, takes_stream: false, answers_stream: false },
     Method { path: "/quorate.operate.Retention/Set", request: &QUORATE_OPERATE_RETENTIONRULE, answer: &QUORATE_OPERATE_RETENTIONRESPONSE, takes_stream: false, answers_stream: false },

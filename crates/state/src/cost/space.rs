@@ -4,6 +4,7 @@
 use quorate_proto::quorate::command::command::Body;
 use quorate_redis::stored::{is_open_ended, reserved_bytes};
 
+use crate::stamps::message_bytes;
 use crate::{KEPT_RESPONSE_BYTES_MAX, bulk, properties};
 
 /// The maximum number of copies of a command in memory: as a request, in its entry, in the log's buffer, and in a
@@ -103,6 +104,17 @@ impl Space {
             REQUEST_ID_BYTES + if may_return_pairs { KEPT_RESPONSE_BYTES_MAX as u64 } else { 0 };
         let Space { stored_bytes, memory_bytes, .. } = self;
         Space { stored_bytes: stored_bytes + bytes, memory_bytes: memory_bytes + bytes, ..self }
+    }
+
+    /// Adds the space for the `message` of a command. One that stores nothing else still needs none.
+    pub fn with_message(self, message: &str) -> Space {
+        let bytes = if self.stored_bytes == 0 { 0 } else { message_bytes(message.as_bytes()) };
+        let Space { stored_bytes, memory_bytes, .. } = self;
+        Space {
+            stored_bytes: stored_bytes.saturating_add(bytes),
+            memory_bytes: memory_bytes.saturating_add((COMMAND_COPIES + 1) * bytes),
+            ..self
+        }
     }
 
     fn for_storing(command: &Body, stored_bytes: u64) -> Space {

@@ -1,4 +1,4 @@
-//! The newest changes of a range of keys, with their times and authors.
+//! The newest changes of a range of keys, with their times, authors and messages.
 //!
 //! ```text
 //! ChangeList::new, ChangeList::step   find the changes in the index           read lock, each time
@@ -15,7 +15,9 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
-use quorate_proto::quorate::operate::{Change, ListChangesRequest, ListChangesResponse};
+use quorate_proto::quorate::operate::{
+    Change, ListChangesRequest, ListWithMessagesResponse, RevisionMessage,
+};
 use quorate_storage::{Backend, StorageError};
 
 use super::key_range::KeyRange;
@@ -32,7 +34,7 @@ use crate::{State, records};
 const DEFAULT_LIMIT: u32 = 100;
 const LIMIT_MAX: u32 = 1000;
 
-/// The maximum size of the pairs in a response that has more than one change.
+/// The maximum size of the pairs and messages in a response that has more than one change.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// A list of changes that is being prepared.
@@ -42,7 +44,9 @@ pub struct ChangeList {
     newest: Newest,
     /// The changes for the response. Their events have not been read yet. The last step of the scan fills this list.
     page: Vec<(Change, Found)>,
-    /// See [`ListChangesResponse::compact_revision`].
+    /// The messages of the revisions in `page`.
+    messages: Vec<RevisionMessage>,
+    /// See [`ListWithMessagesResponse::compact_revision`].
     incomplete_until: i64,
     pin: Pin,
 }
@@ -129,6 +133,7 @@ impl ChangeList {
                 heap: BinaryHeap::new(),
             },
             page: Vec::new(),
+            messages: Vec::new(),
             incomplete_until: state
                 .horizon(KeyRange::new(&request.key, &request.range_end))
                 .complete_from(),
@@ -150,22 +155,27 @@ impl ChangeList {
         }
         let mut bytes = 0;
         for Reverse(found) in newest.heap.clone().into_sorted_vec().into_iter().take(newest.limit) {
-            bytes += found.bytes;
+            let revision = found.revision.main;
+            let is_listed = self.messages.last().is_some_and(|it| it.revision == revision);
+            let message = state.stamps.messages.get(revision).filter(|_| !is_listed);
+            bytes += found.bytes + message.map_or(0, str::len);
             if bytes > PAGE_BYTES_MAX && !self.page.is_empty() {
                 break;
             }
+            self.messages.extend(message.map(|it| RevisionMessage { revision, text: it.into() }));
             self.page.push((stamped(state, found.revision), found));
         }
         true
     }
 
-    /// The size of the pairs in the response, once the list is complete.
+    /// The size of the pairs and messages in the response, once the list is complete.
     pub fn bytes(&self) -> usize {
-        self.page.iter().map(|(_, found)| found.bytes).sum()
+        let messages = self.messages.iter().map(|it| it.text.len());
+        self.page.iter().map(|(_, found)| found.bytes).chain(messages).sum()
     }
 
     /// Reads the pairs. `backend` is the state's storage; no lock is needed. The response has no header.
-    pub fn finish(self, backend: &dyn Backend) -> Result<ListChangesResponse, StorageError> {
+    pub fn finish(self, backend: &dyn Backend) -> Result<ListWithMessagesResponse, StorageError> {
         let read = |revision| decode_record(records::read(backend, revision)?);
         let more = self.newest.heap.len() > self.page.len();
         let changes = self.page.into_iter().map(|(change, found)| {
@@ -176,7 +186,8 @@ impl ChangeList {
         });
         let changes = changes.collect::<Result<_, StorageError>>()?;
         let compact_revision = self.incomplete_until;
-        Ok(ListChangesResponse { header: None, changes, more, compact_revision })
+        let messages = self.messages;
+        Ok(ListWithMessagesResponse { header: None, changes, more, compact_revision, messages })
     }
 }
 

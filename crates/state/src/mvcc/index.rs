@@ -47,6 +47,11 @@ impl Index {
         self.usage.uncompacted.compact(revision);
     }
 
+    /// Counts `bytes` for the message of `revision` against the share of the history, unless that is compacted.
+    pub(crate) fn count_message(&mut self, revision: i64, bytes: u64) {
+        self.usage.uncompacted.replace(revision, 0, bytes);
+    }
+
     /// The entry of `key`, which may be a deleted key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.tree.get(key)

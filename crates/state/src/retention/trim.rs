@@ -1,9 +1,9 @@
 //! Finds the retained history that exceeds the period or the size of its rule.
 //!
 //! The leader scans the index in steps, and proposes the result. So applying a compaction or a trim costs the same
-//! however much is retained. Only versions that a compaction would have removed count, each with its key, its value
-//! and about 80 bytes. It scans after each compaction, and every ten minutes or hundredth of the period, whichever is
-//! shorter.
+//! however much is retained. Only versions that a compaction would have removed count, each with its key, its value,
+//! its message and about 80 bytes. It scans after each compaction, and every ten minutes or hundredth of the period,
+//! whichever is shorter.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -73,7 +73,9 @@ fn visit_retained(
         examined += 1;
         if version.is_permanent() && next.main > oldest {
             let kept = [Some(version), Some(next).filter(|next| !next.is_permanent())];
-            let sizes = kept.iter().flatten().map(|it| u64::from(it.len) + VERSION_OVERHEAD_BYTES);
+            let sizes = kept.iter().flatten().map(|it| {
+                u64::from(it.len) + state.stamps.messages.bytes_of(it.main) + VERSION_OVERHEAD_BYTES
+            });
             visit(Retained { end: next.main, bytes: sizes.sum() });
         }
     }

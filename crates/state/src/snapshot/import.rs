@@ -261,9 +261,26 @@ impl<'a> Import<'a> {
             return Err(ImportError::Malformed(text));
         };
         self.level = self.level.max(legacy::IMPORT_LEVEL_OF_STAMPS);
-        self.batch_bytes += block.len();
-        self.batch
-            .put(schema::stamps_key(i64::from_be_bytes(number)), Bytes::copy_from_slice(block));
+        self.put_metadata(schema::stamps_key(i64::from_be_bytes(number)), block)
+    }
+
+    /// Imports a message from [`State::export_messages`](crate::State::export_messages), with its revision in
+    /// big-endian order.
+    ///
+    /// # Errors
+    /// If it is malformed, or the storage fails.
+    pub fn message(&mut self, revision: &[u8], text: &[u8]) -> Result<(), ImportError> {
+        let Some(revision) = revision.try_into().ok().filter(|_| stamps::is_message(text)) else {
+            let text = format!("the message of revision {revision:02x?} is malformed");
+            return Err(ImportError::Malformed(text));
+        };
+        self.level = self.level.max(level::V0_9);
+        self.put_metadata(schema::message_key(i64::from_be_bytes(revision)), text)
+    }
+
+    fn put_metadata(&mut self, key: Bytes, value: &[u8]) -> Result<(), ImportError> {
+        self.batch_bytes += value.len();
+        self.batch.put(key, Bytes::copy_from_slice(value));
         if self.batch_bytes >= BATCH_BYTES {
             self.commit()?;
         }

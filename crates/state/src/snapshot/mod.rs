@@ -164,6 +164,9 @@ fn metadata(state: &State, progress: Option<Progress>) -> Vec<StoredPair> {
     metadata.extend(state.auth().stored());
     metadata.extend(state.requests.stored());
     metadata.extend(state.stamps.blocks().map(|(at, block)| (schema::stamps_key(at), block)));
+    for (revision, text) in state.stamps.messages.iter() {
+        metadata.push((schema::message_key(revision), text.clone()));
+    }
     for (&member_id, member) in state.members() {
         metadata.push((schema::member_key(member_id), Bytes::from(member.encode_to_vec())));
     }

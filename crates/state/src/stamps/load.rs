@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use quorate_storage::{Backend, Batch, StorageError};
 
 use super::block::{BLOCK_REVISIONS, Block};
-use super::{Stamps, place};
+use super::{Messages, Stamps, place};
 use crate::schema::{self, damaged};
 
 /// Counts the records of each revision while the state is opened.
@@ -25,7 +25,7 @@ pub(crate) struct StampLoader {
 
 impl StampLoader {
     pub(crate) fn read(backend: &dyn Backend) -> Result<StampLoader, StorageError> {
-        let mut stamps = Stamps::default();
+        let mut stamps = Stamps { messages: Messages::read(backend)?, ..Stamps::default() };
         let mut is_malformed = false;
         let (start, end) = schema::stamps_keys();
         backend.scan(start, end, &mut |key, block| {
@@ -71,6 +71,8 @@ impl StampLoader {
         self.finish_block();
         let StampLoader { mut stamps, unseen, mut corrections, .. } = self;
         unseen.into_iter().for_each(|number| stamps.recount(number, |_| 0, &mut corrections));
+        let has_block = |revision| stamps.blocks.contains_key(&place(revision).0);
+        stamps.messages.remove_unstamped(.., has_block, &mut corrections);
         if !corrections.is_empty() {
             backend.commit(corrections)?;
         }

@@ -1,4 +1,4 @@
-//! Stamps: the time and the author of each revision.
+//! Stamps: the time and the author of each revision, and its message if it has one.
 //!
 //! Stamps are stored separately from the records, so that pairs and their hashes stay the same as in etcd. All stamps
 //! are also kept in memory, in encoded blocks.
@@ -6,13 +6,14 @@
 //! Inside the records, a stamp would also be repeated for every key of its revision. Separate blocks cost a write for
 //! each entry, and differ between members during a compaction.
 //!
-//! - `block`: the encoding. `load`: reads the stamps at startup.
+//! - `block`: the encoding. `messages`: stored outside the blocks. `load`: reads the stamps at startup.
 //!
 //! **Invariant:** a stamp exists as long as a record of its revision does. So a compaction keeps the stamps of the
 //! current values.
 
 mod block;
 mod load;
+mod messages;
 #[cfg(test)]
 mod tests;
 
@@ -23,11 +24,14 @@ use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
 use quorate_storage::Batch;
 
+use crate::level::V0_9;
 use crate::schema;
 use crate::{RequestError, State};
 pub(crate) use block::Author;
 use block::{BLOCK_REVISIONS, Block, BlockWriter, Row};
 pub(crate) use load::StampLoader;
+use messages::Messages;
+pub(crate) use messages::{is_message, message_bytes};
 
 /// Longer user names are cut off, which bounds the size of a block.
 const USER_BYTES_MAX: usize = 256;
@@ -46,6 +50,7 @@ pub(crate) struct Stamps {
     open: Option<OpenBlock>,
     /// The newest revision that has a stamp, and its time.
     newest: Option<(i64, u64)>,
+    pub(crate) messages: Messages,
 }
 
 #[derive(Debug)]
@@ -77,13 +82,18 @@ pub(crate) struct NewRevision<'a> {
     pub(crate) revision: i64,
     pub(crate) unix_ms: u64,
     pub(crate) author: Author<'a>,
+    /// Empty if there is none.
+    pub(crate) message: &'a str,
     pub(crate) records: usize,
 }
 
 impl Stamps {
     /// Adds the stamp of the newest revision. It is stored by [`Stamps::finish`].
     pub(crate) fn add(&mut self, new: NewRevision<'_>, batch: &mut Batch) {
-        let NewRevision { revision, mut unix_ms, author, records } = new;
+        let NewRevision { revision, mut unix_ms, author, message, records } = new;
+        if !message.is_empty() {
+            self.messages.add(revision, message, batch);
+        }
         if let Some((previous, previous_ms)) = self.newest
             && previous + 1 == revision
             && previous_ms.saturating_sub(unix_ms) < SKEW_MS_MAX
@@ -126,11 +136,16 @@ impl Stamps {
         }
     }
 
-    /// Sets the number of records in each row of a block, and drops the rows that have no records left.
+    /// Sets the number of records in each row of a block, and drops the rows that have no records left, with their
+    /// messages.
     fn recount(&mut self, number: i64, records: impl Fn(&Row<'_>) -> u64, batch: &mut Batch) {
         let Some(before) = self.blocks.get(&number) else { return };
         let counted = before.rows().into_iter().map(|row| Row { records: records(&row), ..row });
-        match BlockWriter::with_rows(counted.filter(|row| row.records > 0)).block() {
+        let left: Vec<Row<'_>> = counted.filter(|row| row.records > 0).collect();
+        let first = number * BLOCK_REVISIONS;
+        let has_stamp = |revision| left.iter().any(|row| row.offset == place(revision).1);
+        self.messages.remove_unstamped(first..first + BLOCK_REVISIONS, has_stamp, batch);
+        match BlockWriter::with_rows(left).block() {
             Some(block) if block.bytes == before.bytes => {}
             Some(block) => {
                 batch.put(schema::stamps_key(number), block.bytes.clone());
@@ -190,5 +205,15 @@ impl State {
     /// The stamps for a backup, as blocks with their numbers; see [`Import::stamps`](crate::Import::stamps).
     pub fn export_stamps(&self) -> Vec<(i64, Bytes)> {
         self.stamps.blocks().collect()
+    }
+
+    /// The messages for a backup, with their revisions; see [`Import::message`](crate::Import::message).
+    pub fn export_messages(&self) -> Vec<(i64, Bytes)> {
+        self.stamps.messages.iter().map(|(revision, text)| (revision, text.clone())).collect()
+    }
+
+    /// The message to store with the revision that `command` makes; empty if there is none.
+    pub(crate) fn message_of<'c>(&self, command: &'c Command) -> &'c str {
+        if self.level() >= V0_9 { &command.message } else { "" }
     }
 }

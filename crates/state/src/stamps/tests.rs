@@ -9,9 +9,9 @@ use quorate_proto::quorate::command::command::Body;
 use quorate_proto::quorate::operate::{Change, ListChangesRequest};
 use quorate_storage::memory::Memory;
 
-use crate::level::{LATEST, V0_3, V0_4};
-use crate::testing::{OPTIONS, by, delete, own, put};
-use crate::{Export, HashJob, Import, ImportOptions, RequestError, State};
+use crate::level::{LATEST, V0_3, V0_4, V0_8, V0_9};
+use crate::testing::{OPTIONS, because, by, delete, own, put};
+use crate::{Export, HashJob, Import, ImportOptions, Limits, RequestError, State};
 
 fn all_keys() -> ListChangesRequest {
     ListChangesRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() }
@@ -45,6 +45,11 @@ fn lines(state: &State) -> Vec<String> {
     changes(state, 0).into_iter().map(line).collect()
 }
 
+fn messages(state: &State) -> Vec<String> {
+    let page = state.list(&ListChangesRequest { limit: 1000, ..all_keys() });
+    page.messages.iter().map(|it| format!("{} {}", it.revision, it.text)).collect()
+}
+
 fn restored(state: &State) -> State {
     let backend = Arc::new(Memory::new());
     let mut import = Import::new(&*backend);
@@ -52,6 +57,9 @@ fn restored(state: &State) -> State {
     while export.step(state, 9, &mut |key, value| import.record(&key, value).unwrap()).unwrap() {}
     for (number, block) in state.export_stamps() {
         import.stamps(&number.to_be_bytes(), &block).unwrap();
+    }
+    for (revision, text) in state.export_messages() {
+        import.message(&revision.to_be_bytes(), &text).unwrap();
     }
     let compacted = Some((state.compact_revision(), state.compact_revision()));
     import.finish(ImportOptions { compacted, ..ImportOptions::default() }).unwrap();
@@ -162,6 +170,7 @@ fn stamps_live_as_long_as_their_records() {
             1..5 => delete(&key),
             _ => put(&key, &entry.to_string()),
         };
+        let command = because(["", "why"][random.usize(..2)], command);
         let commands = [by(["", "ana", "bo"][random.usize(..3)], command), put("hot", "")];
         let compacted = (entry % 50 == 0).then(|| eager.revision() - random.i64(0..20));
         for state in [&mut eager, &mut lazy] {
@@ -176,11 +185,16 @@ fn stamps_live_as_long_as_their_records() {
         }
         if entry % 25 == 0 {
             assert_eq!(changes(&lazy, 7), changes(&eager, 1000));
+            assert_eq!(messages(&lazy), messages(&eager));
+            assert_eq!(lazy.uncompacted_bytes(), eager.uncompacted_bytes());
         }
     }
     assert!(changes(&eager, 0).iter().all(|change| change.time_unix_ms > 0));
     assert_eq!(restored(&lazy).stored("mstamp"), eager.stored("mstamp"));
+    assert_eq!(restored(&lazy).stored("mmessage"), eager.stored("mmessage"));
     lazy.finish_compaction(3);
+    assert_eq!(lazy.stored("mmessage"), eager.stored("mmessage"));
+    assert_eq!(eager.stored("mmessage").len(), messages(&eager).len());
     assert_eq!(lazy.stored("mstamp"), eager.stored("mstamp"));
     let mut listed: Vec<i64> = changes(&eager, 0).iter().map(|change| change.revision).collect();
     listed.dedup();
@@ -205,4 +219,77 @@ fn pages_omit_compacted_values_that_are_not_deleted_yet() {
     state.request_compaction(5);
     let revisions: Vec<i64> = changes(&state, 1).iter().map(|change| change.revision).collect();
     assert_eq!(revisions, [5, 4, 3]);
+}
+
+#[test]
+fn messages_survive_restarts_snapshots_and_backups() {
+    let mut state = State::latest();
+    let all = DeleteRangeRequest { key: "a".into(), range_end: "c".into(), prev_kv: false };
+    let commands = [
+        because("Größe\n", put("a", "1")),
+        put("b", "1"),
+        because("no revision", delete("missing")),
+        because("two keys", Body::DeleteRange(all).into()),
+    ];
+    state.run_at(1000, &commands);
+    let expected = ["4 two keys", "2 Größe\n"];
+    assert_eq!(messages(&state), expected);
+    assert_eq!(messages(&state.copied()), expected);
+    assert_eq!(messages(&restored(&state)), expected);
+    assert_eq!(restored(&state).level(), V0_9);
+    assert_eq!(messages(&state.reopened()), expected);
+}
+
+/// Data directories and snapshots contain these bytes, so the format must not change.
+#[test]
+fn messages_are_stored_from_level_8_on_and_leave_the_blocks_alone() {
+    let [mut old, mut new] = [V0_8, V0_9].map(State::at_level);
+    for state in [&mut old, &mut new] {
+        state.run_at(1000, &[because("why", put("a", "1")), put("a", "2")]);
+    }
+    assert_eq!(old.stored("mmessage"), []);
+    assert_eq!(new.stored("mmessage"), [(b"mmessage/\0\0\0\0\0\0\0\x02".into(), b"why".into())]);
+    assert_eq!(old.stored("mstamp"), new.stored("mstamp"));
+}
+
+#[test]
+fn malformed_messages_are_not_imported() {
+    let backend = Memory::new();
+    let mut import = Import::new(&backend);
+    for text in [&b""[..], b"\xff", &[b'x'; 257]] {
+        import.message(&2_i64.to_be_bytes(), text).unwrap_err();
+    }
+    import.message(b"2", b"why").unwrap_err();
+}
+
+#[test]
+fn messages_count_as_history_until_their_records_are_deleted() {
+    let text = "x".repeat(256);
+    let [mut plain, mut state] = [(); 2].map(|()| State::latest());
+    plain.run_at(1, &[put("a", "1"), put("a", "2"), put("b", "")]);
+    state.run_at(1, &[because(&text, put("a", "1")), because(&text, put("a", "2")), put("b", "")]);
+    let extra = |state: &State, plain: &State| {
+        let memory_bytes = state.history_memory_bytes() - plain.history_memory_bytes();
+        [memory_bytes, state.uncompacted_bytes() - plain.uncompacted_bytes()]
+    };
+    assert_eq!(extra(&state, &plain), [704, 704]);
+    state = state.reopened();
+    assert_eq!(extra(&state, &plain), [704, 704]);
+    for state in [&mut plain, &mut state] {
+        state.request_compaction(4);
+        state.finish_compaction(10);
+    }
+    assert_eq!(extra(&state, &plain), [352, 0], "the message of the current value stays");
+    assert_eq!(extra(&state.reopened(), &plain), [352, 0]);
+}
+
+#[test]
+fn full_history_refuses_a_message_but_not_its_deletion() {
+    let mut state = State::latest();
+    state.run_at(1, &[because("why", put("a", ""))]);
+    let ample = state.next_entry(1, ()).limits.unwrap();
+    let full = Limits { etcd_with_history_bytes: 1, reserve_bytes: 0, ..ample };
+    let applied = state.run_within(full, 1, &[because("why", delete("a")), delete("a")]);
+    assert_eq!(applied[0].outcome, Err(RequestError::HistoryFull));
+    assert_eq!(applied.iter().map(|it| it.revision).collect::<Vec<_>>(), [2, 3]);
 }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_base::memory::Charge;
 use quorate_grpc::{self as grpc, Status};
 use quorate_proto::quorate::operate::{
-    FeaturesRequest, FeaturesResponse, RevisionAtRequest, RevisionAtResponse,
+    FeaturesRequest, FeaturesResponse, ListChangesRequest, ListChangesResponse,
+    ListWithMessagesResponse, RevisionAtRequest, RevisionAtResponse,
 };
 use quorate_state::REQUEST_ID_SECONDS;
 
@@ -26,6 +27,22 @@ impl Api {
         memory: &mut Charge,
     ) -> Result<Bytes, Status> {
         let request = grpc::decode(message)?;
+        let ListWithMessagesResponse { header, changes, more, compact_revision, messages: _ } =
+            self.member.history.list_changes(&self.client, request, memory).await?;
+        Ok(grpc::encode(&ListChangesResponse { header, changes, more, compact_revision }))
+    }
+
+    pub(crate) async fn list_with_messages(
+        &self,
+        message: Bytes,
+        memory: &mut Charge,
+    ) -> Result<Bytes, Status> {
+        let request: ListChangesRequest = grpc::decode(message)?;
+        if request == ListChangesRequest::default() {
+            self.check_stores_messages().await?;
+            let header = Some(self.member.reads.latest_header());
+            return Ok(grpc::encode(&ListWithMessagesResponse { header, ..Default::default() }));
+        }
         Ok(grpc::encode(&self.member.history.list_changes(&self.client, request, memory).await?))
     }
 

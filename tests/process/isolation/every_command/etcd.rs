@@ -140,6 +140,7 @@ fn kv_cases(revision: i64) -> Vec<Case> {
         RollbackRequest { key: start, range_end: end, revision: 1, ..Default::default() };
     vec![
         Case::new("History/List", &changes),
+        Case::new("ListWithMessages", &changes),
         Case::new("Rollback as a dry run", &RollbackRequest { dry_run: true, ..rollback.clone() }),
         Case::new("RollbackUnpurged", &RollbackRequest { dry_run: true, ..rollback.clone() }),
         Case::new("Retention/Range", &RangeRequest { sort_order, sort_target, ..all.clone() }),
