@@ -1,7 +1,7 @@
-/** The history of a key or a range of keys: pages of revisions, with their times and authors. */
+/** The history of a key or a range of keys: pages of revisions, with their times, authors and messages. */
 import { signal } from "@preact/signals";
 import { messageOf, type Pair, pair, post, type RawPair } from "./api";
-import { type Bytes, fromText, readable, toBase64 } from "./bytes";
+import { type Bytes, readableText, toBase64 } from "./bytes";
 
 /** One key, or the keys from `key` to before `end`. */
 export interface Scope {
@@ -52,6 +52,7 @@ interface RawList {
   changes?: RawChange[];
   more?: boolean;
   compact_revision?: string;
+  messages?: { revision?: string; text?: string }[];
 }
 
 /** The changes that one revision made within a scope. */
@@ -61,6 +62,8 @@ export interface Revision {
   timeMs: number | undefined;
   /** "by USER", "anonymous" or "lease expired"; empty if the time is unknown. */
   author: string;
+  /** Why it was written, with control characters escaped; empty if its author did not say. */
+  message: string;
   /** The last one first. */
   changes: KeyChange[];
   /** If `changes` may be incomplete, the index below which the revision's other changes are. */
@@ -71,17 +74,19 @@ function authorOf(raw: RawChange): string {
   if (raw.lease_expired) {
     return "lease expired";
   }
-  return raw.user ? `by ${readable(fromText(raw.user))}` : "anonymous";
+  return raw.user ? `by ${readableText(raw.user)}` : "anonymous";
 }
 
-function grouped({ changes = [], more }: RawList): Revision[] {
+function grouped({ changes = [], more, messages = [] }: RawList): Revision[] {
   const revisions: Revision[] = [];
   for (const raw of changes) {
     const number = Number(raw.revision);
     let last = revisions.at(-1);
     if (last?.number !== number) {
       const timeMs = Number(raw.time_unix_ms ?? 0) || undefined;
-      last = { number, timeMs, author: timeMs ? authorOf(raw) : "", changes: [], cutAt: undefined };
+      const author = timeMs ? authorOf(raw) : "";
+      const message = readableText(messages.find((it) => it.revision === raw.revision)?.text ?? "");
+      last = { number, timeMs, author, message, changes: [], cutAt: undefined };
       revisions.push(last);
     }
     last.changes.push(keyChange(raw.event ?? {}));
@@ -102,7 +107,7 @@ const REQUEST_CHANGES = 100;
 /** Lists the changes before `index` of `revision`. Revision 0 means the newest ones. */
 export function list(scope: Scope, limit: number, revision = 0, index = 0): Promise<RawList> {
   const before = { before_revision: String(revision), before_index: index };
-  return post("v3/history/list", { ...rawScope(scope), limit, ...before });
+  return post("v3/history/list-with-messages", { ...rawScope(scope), limit, ...before });
 }
 
 export interface Page {

@@ -6,8 +6,8 @@ import { extended, History, keyChange, type Page, readPage, rollbackTarget } fro
 const KEY = { key: "a" as Bytes };
 const RANGE = { key: "a" as Bytes, end: "b" as Bytes };
 
-/** Serves History/List. `sizes` has the number of changes of each revision from 1; `stamps` are their other fields. */
-function serve(sizes: number[], stamps: object[] = []) {
+/** Serves the history. `sizes` has the number of changes of each revision from 1; `stamps` are their other fields. */
+function serve(sizes: number[], stamps: object[] = [], messages: object[] = []) {
   const server = { requests: 0, isDown: false };
   globalThis.fetch = async (_, init) => {
     server.requests += 1;
@@ -26,7 +26,7 @@ function serve(sizes: number[], stamps: object[] = []) {
       event: { kv: { key: btoa(`a${index}`) } },
       ...stamps[revision - 1],
     }));
-    return Response.json({ changes: page, more: changes.length > limit });
+    return Response.json({ changes: page, more: changes.length > limit, messages });
   };
   return server;
 }
@@ -47,6 +47,13 @@ test("revisions have an author, are anonymous, are expiries, or are unknown", as
   assert.deepEqual(authors, ["by a\\u{202e}b", "lease expired", "anonymous", ""]);
   assert.equal(revisions[0]?.timeMs, 1_700_000_000_000);
   assert.equal(revisions[3]?.timeMs, undefined);
+});
+
+test("a revision has its own message, with control characters escaped", async () => {
+  serve([2, 1], [], [{ revision: "1", text: "Größe\u202e" }]);
+  const { revisions } = await readPage(RANGE, 0);
+  const messages = revisions.map(({ message }) => message);
+  assert.deepEqual(messages, ["", "Größe\\u{202e}"]);
 });
 
 test("a put whose previous value was compacted is not a creation", () => {

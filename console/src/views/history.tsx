@@ -156,6 +156,7 @@ function RevisionView({ scope, revision, rollBack }: RevisionProps) {
           </button>
         )}
       </div>
+      {revision.message && <p class="reason">{revision.message}</p>}
       <ChangeList changes={loaded.changes.slice(0, shown.value)} hasKeys={scope.end !== undefined} />
       {(isCut || shown.value < loaded.changes.length) && (
         <button type="button" class="quiet" onClick={showMore}>

@@ -82,6 +82,9 @@ function KeyFacts({ pair, last }: { pair: Pair; last: Revision | undefined }) {
     ["Size", format.bytes(pair.value.length)],
     ["Lease", pair.lease || "none"],
   ];
+  if (last?.message) {
+    facts.unshift(["Message", last.message]);
+  }
   if (last) {
     facts.unshift([last.number === pair.modRevision ? "Last change" : "Deleted", stamp(last)]);
   }

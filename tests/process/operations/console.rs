@@ -13,8 +13,9 @@ use tokio::net::TcpStream;
 const RANGE: &str = r#"{"key":"Zm9v"}"#;
 
 /// For each method of the History service: its path below `/console/api/`, and a valid request.
-const HISTORY_CALLS: [(&str, &str); 3] = [
+const HISTORY_CALLS: [(&str, &str); 4] = [
     ("v3/history/list", RANGE),
+    ("v3/history/list-with-messages", RANGE),
     ("v3/history/revision-at", r#"{"time_unix_ms":"1"}"#),
     ("v3/history/rollback", r#"{"key":"Zm9v","revision":"1","dry_run":true}"#),
 ];
