@@ -85,6 +85,9 @@ pub(crate) struct GlobalFlags {
     /// Accept SRV records of members without TLS
     #[arg(long, global = true, default_value = "true")]
     pub(crate) insecure_discovery: bool,
+    /// The `--message` of a command that writes keys; empty if there is none.
+    #[arg(skip)]
+    pub(crate) message: String,
 }
 
 impl GlobalFlags {

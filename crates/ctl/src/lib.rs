@@ -72,6 +72,7 @@ use crate::commands::performance::{bench, check};
 use crate::commands::{completion, data, dynamodb, zookeeper};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::message::{MessageArgs, WithMessage};
 use crate::migrate::keys::mirror;
 use crate::terminal::paint;
 
@@ -94,19 +95,19 @@ enum Verb {
     Get(follow::FollowArgs),
     /// Write a key
     #[command(long_about = kv::PUT_HELP)]
-    Put(kv::PutArgs),
+    Put(WithMessage<kv::PutArgs>),
     /// Delete a key or a range of keys
-    Del(kv::DelCommandArgs),
+    Del(WithMessage<kv::DelCommandArgs>),
     /// Execute a transaction: conditions, and requests for both outcomes
     #[command(long_about = txn::HELP)]
-    Txn(txn::TxnArgs),
+    Txn(WithMessage<txn::TxnArgs>),
     /// List keys like files in directories
     Ls(browse::LsArgs),
     /// Print keys as a tree
     Tree(browse::TreeArgs),
     /// Edit a value in your editor
     #[command(long_about = edit::HELP)]
-    Edit(edit::EditArgs),
+    Edit(WithMessage<edit::EditArgs>),
     /// Compare keys at two revisions
     #[command(long_about = diff::HELP)]
     Diff(diff::DiffArgs),
@@ -115,13 +116,13 @@ enum Verb {
     History(history::list::HistoryArgs),
     /// Restore the keys with a prefix to an earlier revision or time
     #[command(long_about = rollback::HELP)]
-    Rollback(rollback::RollbackArgs),
+    Rollback(WithMessage<rollback::RollbackArgs>),
     /// Revert the changes of one revision
     #[command(long_about = import::undo::HELP)]
-    Undo(import::undo::UndoArgs),
+    Undo(WithMessage<import::undo::UndoArgs>),
     /// Copy the keys with one prefix to another, after showing what changes
     #[command(long_about = import::copy::HELP)]
-    Copy(import::copy::CopyArgs),
+    Copy(WithMessage<import::copy::CopyArgs>),
     /// List which machines have applied the settings with a prefix
     #[command(long_about = rollout::HELP)]
     Rollout(rollout::RolloutArgs),
@@ -133,7 +134,7 @@ enum Verb {
     Export(import::ExportArgs),
     /// Apply YAML, JSON, TOML and other files, after showing what changes
     #[command(long_about = import::IMPORT_HELP)]
-    Import(import::ImportArgs),
+    Import(WithMessage<import::ImportArgs>),
     /// Keep files equal to the keys with a prefix
     #[command(long_about = sync::HELP)]
     Sync(sync::SyncArgs),
@@ -345,11 +346,29 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
         _ => {}
     }
     let flags = discovery::with_discovered(cli.flags.expand_tls_dir())?;
+    let flags = cli.verb.message().map(|message| message.added_to(&flags)).unwrap_or(flags);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_verb(&cli.verb, &flags, out));
     // Do not wait for blocking threads: one may still be reading standard input.
     runtime.shutdown_background();
     result
+}
+
+impl Verb {
+    /// The flag `--message`, if the command has it.
+    fn message(&self) -> Option<&MessageArgs> {
+        match self {
+            Verb::Put(WithMessage { message, .. })
+            | Verb::Del(WithMessage { message, .. })
+            | Verb::Txn(WithMessage { message, .. })
+            | Verb::Edit(WithMessage { message, .. })
+            | Verb::Rollback(WithMessage { message, .. })
+            | Verb::Undo(WithMessage { message, .. })
+            | Verb::Copy(WithMessage { message, .. })
+            | Verb::Import(WithMessage { message, .. }) => Some(message),
+            _ => None,
+        }
+    }
 }
 
 /// The future of a command. Its type is erased, because the compiler copies an async body, with all that it awaits, into
@@ -361,21 +380,21 @@ fn run_verb<'a>(
 ) -> LocalBoxFuture<'a, Result<(), Error>> {
     match verb {
         Verb::Get(args) => Box::pin(follow::get(args, flags, out)),
-        Verb::Put(args) => Box::pin(kv::put(args, flags, out)),
-        Verb::Del(args) => Box::pin(kv::del(args, flags, out)),
-        Verb::Txn(args) => Box::pin(txn::txn(args, flags, out)),
+        Verb::Put(it) => Box::pin(kv::put(&it.args, flags, out)),
+        Verb::Del(it) => Box::pin(kv::del(&it.args, flags, out)),
+        Verb::Txn(it) => Box::pin(txn::txn(&it.args, flags, out)),
         Verb::Ls(args) => Box::pin(browse::ls(args, flags, out)),
         Verb::Tree(args) => Box::pin(browse::tree(args, flags, out)),
-        Verb::Edit(args) => Box::pin(edit::run(args, flags, out)),
+        Verb::Edit(it) => Box::pin(edit::run(&it.args, flags, out)),
         Verb::Diff(args) => Box::pin(diff::run(args, flags, out)),
         Verb::History(args) => Box::pin(history::list::run(args, flags, out)),
         Verb::Retention(command) => Box::pin(retention::run(command, flags, out)),
-        Verb::Rollback(args) => Box::pin(rollback::run(args, flags, out)),
-        Verb::Undo(args) => Box::pin(import::undo::run(args, flags, out)),
-        Verb::Copy(args) => Box::pin(import::copy::run(args, flags, out)),
+        Verb::Rollback(it) => Box::pin(rollback::run(&it.args, flags, out)),
+        Verb::Undo(it) => Box::pin(import::undo::run(&it.args, flags, out)),
+        Verb::Copy(it) => Box::pin(import::copy::run(&it.args, flags, out)),
         Verb::Rollout(args) => Box::pin(rollout::run(args, flags, out)),
         Verb::Export(args) => Box::pin(import::export(args, flags, out)),
-        Verb::Import(args) => Box::pin(import::import(args, flags, out)),
+        Verb::Import(it) => Box::pin(import::import(&it.args, flags, out)),
         Verb::Sync(args) => Box::pin(sync::run(args, flags, out)),
         Verb::Watch(args) => Box::pin(watch::watch(args, flags, out)),
         Verb::Lease(args) => Box::pin(lease::run(args, flags, out)),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_state::level::{FLOOR, LATEST, Level};
-use support::client::http_get;
+use support::client::{http_get, http_post_with};
 use support::cluster::Cluster;
 use support::ctl::{ctl, try_ctl};
 use support::fixtures::{lock_addresses, pack, unpack};
@@ -125,6 +125,14 @@ async fn first_member_waits_for_a_second_and_the_third_may_be_dead() {
     assert_serve(&mut cluster, &contents()).await;
     let changed = change_and_compare(&cluster).await;
     assert_eq!(level_of(&cluster.members[0]), FLOOR, "the release of the third member is unknown");
+    let endpoint = cluster.members[0].endpoint();
+    let refusal = try_ctl(endpoint, "put explained value --message=why").unwrap_err();
+    assert!(refusal.contains("cannot store a message"), "{refusal}");
+    let header = "grpc-metadata-quorate-message: why\r\n";
+    let (_, refusal) = http_post_with(endpoint, "/v3/kv/put", header, r#"{"key": "aw=="}"#).await;
+    assert!(refusal.contains("only from feature level 8 on"), "{refusal}");
+    assert_eq!(ctl(endpoint, "get explained") + &ctl(endpoint, "get k"), "");
+    assert!(ctl(endpoint, "history app/config").contains("Revision "));
 
     let mut late = Cluster { members: vec![machines.start(2)] };
     assert_serve(&mut late, &changed).await;

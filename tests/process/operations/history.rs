@@ -21,29 +21,29 @@ use super::manual::blocks;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn ctl_all(endpoint: &str, lines: &[&str]) {
+pub(super) fn ctl_all(endpoint: &str, lines: &[&str]) {
     lines.iter().for_each(|line| drop(ctl(endpoint, line)));
 }
 
 #[track_caller]
-fn assert_fails(endpoint: &str, line: &str, expected: &str) {
+pub(super) fn assert_fails(endpoint: &str, line: &str, expected: &str) {
     let output = command_line(endpoint, line).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && error.contains(expected), "{line}: {error}");
 }
 
 /// The revisions that `history` lists with these arguments.
-fn revisions(endpoint: &str, arguments: &str) -> Vec<Value> {
+pub(super) fn revisions(endpoint: &str, arguments: &str) -> Vec<Value> {
     let text = ctl(endpoint, &format!("history -w json {arguments}"));
     serde_json::from_str::<Value>(&text).unwrap()["revisions"].as_array().unwrap().clone()
 }
 
-fn column(revisions: &[Value], name: &str) -> Value {
+pub(super) fn column(revisions: &[Value], name: &str) -> Value {
     revisions.iter().map(|revision| revision[name].clone()).collect()
 }
 
 /// The output of `history` with `TIME` in place of each time.
-fn history(endpoint: &str, arguments: &str) -> String {
+pub(super) fn history(endpoint: &str, arguments: &str) -> String {
     let text = ctl(endpoint, &format!("history {arguments}"));
     let is_time =
         |word: &str| word.len() == "2026-12-26T14:05:07.123Z".len() && word.ends_with('Z');
@@ -54,7 +54,7 @@ fn history(endpoint: &str, arguments: &str) -> String {
 }
 
 /// Enables authentication. `ann` may read `/app/`, and write `/app/a`.
-fn add_users(endpoint: &str) {
+pub(super) fn add_users(endpoint: &str) {
     let lines = [
         "user add root:secret",
         "user add ann:secret",
@@ -67,7 +67,7 @@ fn add_users(endpoint: &str) {
     ctl_all(endpoint, &lines);
 }
 
-fn grant_lease(endpoint: &str, ttl_seconds: u32) -> String {
+pub(super) fn grant_lease(endpoint: &str, ttl_seconds: u32) -> String {
     ctl(endpoint, &format!("lease grant {ttl_seconds}")).split(' ').nth(1).unwrap().to_owned()
 }
 
@@ -316,7 +316,7 @@ async fn times_and_users_survive_a_failover_and_a_restore() {
 }
 
 /// Starts a member from the file `backup`. `flags` are appended to `snapshot restore`.
-async fn restore(backup: &Path, flags: &str) -> Server {
+pub(super) async fn restore(backup: &Path, flags: &str) -> Server {
     let launch = Launch::alone(&program_under_test(), &backup.with_file_name("data"), &[]);
     let name = &launch.addresses.name;
     let peer = &launch.addresses.peer_url;

@@ -13,6 +13,7 @@ mod deploy;
 mod history;
 mod machine;
 mod manual;
+mod messages;
 mod migrate;
 mod operator;
 mod pages;

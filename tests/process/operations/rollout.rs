@@ -22,7 +22,7 @@ use crate::client::setup::{connect, programs};
 pub(super) struct Machine(pub(super) Child);
 
 impl Machine {
-    fn start(at: &str, home: &Path, name: &str, flags: &[&str]) -> Machine {
+    pub(super) fn start(at: &str, home: &Path, name: &str, flags: &[&str]) -> Machine {
         let mut sync = command_line(at, &format!("sync /app/ {name} --service --report={name}"));
         Machine(sync.args(flags).current_dir(home).stdout(Stdio::null()).spawn().unwrap())
     }
@@ -41,14 +41,14 @@ impl Drop for Machine {
     }
 }
 
-fn until_listed(at: &str, summary: &str) {
+pub(super) fn until_listed(at: &str, summary: &str) {
     block_until(summary, || {
         ctl(at, "rollout /app/").ends_with(&format!("\n{summary}\n")).then_some(())
     });
 }
 
 /// The error of a command whose change is stored, but not applied everywhere.
-fn not_applied(at: &str, line: &str) -> String {
+pub(super) fn not_applied(at: &str, line: &str) -> String {
     let output = command_line(at, line).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(78) && error.contains(" stored"), "{error}");

@@ -71,7 +71,7 @@ impl Client {
     fn configured(builder: Builder, flags: &GlobalFlags) -> Result<Self, Error> {
         if needs_prompt(flags) {
             // Report invalid flags before asking for a password.
-            builder.clone().build()?;
+            builder.clone().build()?.with_message(&flags.message)?;
         }
         Self::build(builder, flags, credentials(flags)?, None)
     }
@@ -120,7 +120,8 @@ impl Client {
             _ => {}
         });
         let command_timeout = flags.command_timeout;
-        Ok(Self { library: builder.build()?, credentials, command_timeout, warnings })
+        let library = builder.build()?.with_message(&flags.message)?;
+        Ok(Self { library, credentials, command_timeout, warnings })
     }
 
     /// Sets whether failed calls print a warning with the likely reason.

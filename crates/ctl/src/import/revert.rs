@@ -17,6 +17,7 @@ use crate::client::pages::read_keys;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::keys::diff::Difference;
+use crate::keys::message;
 use crate::keys::rollout::WaitArgs;
 use crate::terminal::paint::{counted, readable};
 
@@ -102,6 +103,8 @@ async fn revert(
     change: &Change<'_>,
     flags: &GlobalFlags,
 ) -> Result<Option<(Plan, i64)>, Error> {
+    let flags = &message::for_undo(client, flags, change.revision).await;
+    let client = &client.with_flags(flags)?;
     let plan = reverse(client, change).await?;
     if plan.changes.is_empty() {
         return Ok(None);

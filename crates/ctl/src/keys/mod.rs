@@ -5,10 +5,12 @@
 //! - [`diff`]: compares two revisions
 //! - [`mod@time`]: the times that `--at` and `--to` accept. [`moment`]: their revisions
 //! - [`leased`]: the flag `--keep-leases`
+//! - [`message`]: the flag `--message`
 //! - [`rollout`]: who has applied a change, and the flag `--wait`
 
 pub(crate) mod diff;
 pub(crate) mod leased;
+pub(crate) mod message;
 pub(crate) mod moment;
 pub(crate) mod past;
 pub(crate) mod path;

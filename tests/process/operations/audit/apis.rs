@@ -7,6 +7,7 @@ use quorate_proto::quorate::operate::{CallTablesRequest, CreateAccessKeyRequest}
 use quorate_zookeeper::{Request, Write, flag};
 use serde_json::{Value, json};
 use support::client::{channel, get, kv, put};
+use support::ctl::ctl;
 use support::dynamodb::{DynamoDb, table};
 use support::redis::Redis;
 use support::zookeeper::{self, ZooKeeper};
@@ -54,6 +55,15 @@ async fn etcd_writes_are_recorded() {
     ];
     expected.extend(after_enable_auth([json!({"user": "root", "keys": key("e"), "revision": 5})]));
     audited.assert_writes(&expected).await;
+}
+
+#[tokio::test]
+async fn messages_are_recorded_as_text() {
+    let audited = Audited::start();
+    ctl(audited.member.endpoint(), "put a b --message=Größe\n\x1b[2J");
+    ctl(audited.member.endpoint(), "del a");
+    audited.assert_writes(&[json!({"message": "Größe\n\x1b[2J"}), json!({"message": null})]).await;
+    assert!(!std::fs::read_to_string(&audited.path).unwrap().contains('\x1b'));
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, only};
 use crate::go;
+use crate::keys::message::MessageArgs;
 use crate::print::{Format, Output};
 
 /// The first renewal of `keep-alive` may take three times the sum of the dial timeout and this duration. The timeout of
@@ -39,6 +40,8 @@ enum LeaseVerb {
     },
     /// Revoke a lease and delete its keys
     Revoke {
+        #[command(flatten)]
+        message: MessageArgs,
         /// Hexadecimal ID
         #[arg(value_name = "LEASE_ID")]
         arguments: Vec<OsString>,
@@ -77,7 +80,9 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     match &args.verb {
         LeaseVerb::Grant { arguments } => grant_verb(arguments, flags, out).await,
-        LeaseVerb::Revoke { arguments } => revoke_verb(arguments, flags, out).await,
+        LeaseVerb::Revoke { message, arguments } => {
+            revoke_verb(arguments, &message.added_to(flags), out).await
+        }
         LeaseVerb::Timetolive { keys, arguments } => {
             time_to_live_verb(arguments, *keys, flags, out).await
         }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::message::LastChange;
 use crate::keys::path::directory_prefix;
 use crate::keys::rollout::WaitArgs;
 use crate::keys::rollout::survey::{Row, Scope, Survey, is_denied, name_of};
@@ -83,9 +84,15 @@ pub(crate) async fn run(
     }
     let waited = args.wait.for_prefix(&client, scope.prefix()).await;
     let survey = client.explained(Survey::take(&client, &scope, None)).await?;
+    let last = LastChange::of(&client, scope.prefix()).await;
     if is_json {
         let reporters: Value = survey.rows.iter().map(describe).collect();
-        writeln!(out, "{}", harmless_json(&json!({ "reporters": reporters })))?;
+        let last = last.map(|it| json!({ "revision": it.revision, "message": it.message }));
+        writeln!(
+            out,
+            "{}",
+            harmless_json(&json!({ "reporters": reporters, "last_change": last }))
+        )?;
     } else if survey.rows.is_empty() {
         writeln!(out, "No reporter follows this prefix. `quoratectl sync --report` starts one.")?;
     } else {
@@ -93,6 +100,9 @@ pub(crate) async fn run(
         for line in aligned(&columns, &Vec::from_iter(survey.rows.iter().map(cells)), &[0, 1, 2, 4])
         {
             writeln!(out, "{line}")?;
+        }
+        if let Some(LastChange { revision, message: Some(message) }) = last {
+            writeln!(out, "Last change, revision {revision}: {}", readable(message.as_bytes()))?;
         }
         let turn = whose_turn(&survey).map(|turn| format!("At present, {turn}"));
         for line in turn.into_iter().chain(describe_stops(&survey)).chain(how_to_overrule(&survey))

@@ -1,22 +1,19 @@
-//! `history`: who changed keys, when, and how.
+//! `history`: who changed keys, when, why, and how.
 //!
 //! The server sends pages of changes, newest first. A revision can span pages, so it is printed only after the first
 //! change of an older revision has arrived.
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
-use std::vec;
 
 use clap::Args;
 use quorate_proto::mvccpb::Event;
-use quorate_proto::quorate::operate::history_client::HistoryClient;
-use quorate_proto::quorate::operate::{Change, ListChangesRequest};
+use quorate_proto::quorate::operate::{Change, ListChangesRequest, ListWithMessagesResponse};
 use serde_json::{Value, json};
 
 use crate::client::range::key_range;
-use crate::client::{Client, Repeat, Session, client_and_format};
+use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
 use crate::keys::diff::{self, Difference};
@@ -26,7 +23,7 @@ use crate::terminal::paint::{self, Paint, harmless_json, readable};
 
 /// Long help of `history`.
 pub(crate) const HELP: &str = "\
-Lists the revisions that changed a key, newest first, with time, user and difference.
+Lists the revisions that changed a key, newest first, with time, user, --message and difference.
 
 Times are in UTC. Pass a revision or a time to `rollback --to`, or a time to `get --at` and `export --at`. Of the \
 changes before the last compaction, only the last one of each key is left, unless `retention` keeps more.
@@ -34,8 +31,9 @@ changes before the last compaction, only the last one of each key is left, unles
   quoratectl history /app/color
   quoratectl history /app/ --prefix --keys-only --limit=10";
 
-/// The number of changes in each page except the first. The first page uses the server's smaller default. Pages are
-/// large because each page costs a scan of the range.
+/// The number of changes in the first page, and in each later one. Those are large because each page costs a scan of the
+/// range.
+const FIRST_PAGE_CHANGES: u32 = 100;
 const PAGE_CHANGES: u32 = 1000;
 
 /// Flags and arguments of `history`.
@@ -82,7 +80,7 @@ pub(crate) async fn run(
         oldest = revision.number;
     }
     let more = changes.peek().await?.is_some();
-    let compacted = changes.compact_revision;
+    let compacted = changes.page.compact_revision;
     if is_json {
         let all = json!({ "revisions": list, "more": more, "compact_revision": compacted });
         return Ok(writeln!(out, "{}", harmless_json(&all))?);
@@ -108,29 +106,28 @@ struct Changes<'a> {
     client: &'a Client,
     /// The request for the next page; `None` after the last one.
     request: Option<ListChangesRequest>,
-    page: Peekable<vec::IntoIter<Change>>,
-    compact_revision: i64,
+    /// The current page. Its remaining changes are in reverse order, so that the next one is last.
+    page: ListWithMessagesResponse,
 }
 
 impl<'a> Changes<'a> {
     fn new(client: &'a Client, args: &HistoryArgs) -> Self {
         let (key, range_end) = key_range(&args.key_or_prefix, None, args.prefix, false);
-        let request = Some(ListChangesRequest { key, range_end, ..ListChangesRequest::default() });
-        Self { client, request, page: Vec::new().into_iter().peekable(), compact_revision: 0 }
+        let request = Some(ListChangesRequest {
+            key,
+            range_end,
+            limit: FIRST_PAGE_CHANGES,
+            ..Default::default()
+        });
+        Self { client, request, page: ListWithMessagesResponse::default() }
     }
 
     /// The revision of the next change.
     async fn peek(&mut self) -> Result<Option<i64>, Error> {
-        if self.page.peek().is_none()
+        if self.page.changes.is_empty()
             && let Some(request) = self.request.take()
         {
-            let limit = self.client.response_bytes_max();
-            let call = |session: Session, request| async move {
-                let mut history =
-                    HistoryClient::new(session.channel).max_decoding_message_size(limit);
-                history.list(request).await
-            };
-            let response = self.client.call(Repeat::Safe, &request, call).await;
+            let response = self.client.explained(self.client.list_changes(&request)).await;
             let response = response.map_err(|error| explain_unsupported(error, "history"))?;
             let last = response.changes.last().filter(|_| response.more);
             self.request = last.map(|last| ListChangesRequest {
@@ -139,18 +136,19 @@ impl<'a> Changes<'a> {
                 before_index: last.index,
                 ..request
             });
-            self.compact_revision = response.compact_revision;
-            self.page = response.changes.into_iter().peekable();
+            self.page = response;
+            self.page.changes.reverse();
         }
-        Ok(self.page.peek().map(|change| change.revision))
+        Ok(self.page.changes.last().map(|change| change.revision))
     }
 
     async fn next_revision(&mut self) -> Result<Option<Revision>, Error> {
         self.peek().await?;
-        let Some(last) = self.page.next() else { return Ok(None) };
-        let mut revision = Revision::new(last);
+        let Some(last) = self.page.changes.pop() else { return Ok(None) };
+        let message = self.page.message_of(last.revision).map(str::to_owned);
+        let mut revision = Revision { message, ..Revision::new(last) };
         while self.peek().await? == Some(revision.number) {
-            revision.events.extend(self.page.next().and_then(|change| change.event));
+            revision.events.extend(self.page.changes.pop().and_then(|change| change.event));
         }
         revision.events.reverse();
         Ok(Some(revision))
@@ -165,6 +163,7 @@ struct Revision {
     /// Empty if the client was not authenticated.
     user: String,
     is_lease_expiry: bool,
+    message: Option<String>,
     /// In the order in which they were made.
     events: Vec<Event>,
 }
@@ -176,6 +175,7 @@ impl Revision {
             time: (change.time_unix_ms != 0).then_some(Time { unix_ms: change.time_unix_ms }),
             user: change.user,
             is_lease_expiry: change.lease_expired,
+            message: None,
             events: change.event.into_iter().collect(),
         }
     }
@@ -198,6 +198,10 @@ impl Revision {
 
     fn show(&self, keys_only: bool, out: &mut dyn Write) -> Result<(), Error> {
         writeln!(out, "{}", Paint::Strong.on(&self.heading(), paint::is_wanted()))?;
+        if let Some(message) = &self.message {
+            // One line with a label, so that no message can be mistaken for a change or a heading.
+            writeln!(out, "Message: {}", readable(message.as_bytes()))?;
+        }
         for difference in self.events.iter().map(Difference::of_event) {
             if keys_only {
                 writeln!(out, "  {} {}", difference.kind(), readable(difference.key()))?;
@@ -225,6 +229,7 @@ impl Revision {
             "time": self.time.map(|time| time.to_string()),
             "user": self.time.map(|_| &self.user),
             "lease_expired": self.is_lease_expiry,
+            "message": self.message,
             "differences": self.events.iter().map(describe).collect::<Value>(),
         })
     }
