@@ -461,7 +461,12 @@ async fn check(release: &str, dir: &Path) -> Server {
 /// Checks the long values, and the times and authors of their revisions.
 fn check_history(release: &str, member: &Server) {
     let expected = fs::read(fixture(release, "history.json")).unwrap();
-    assert_eq!(history(member), serde_json::from_slice::<Value>(&expected).unwrap());
+    let mut expected: Value = serde_json::from_slice(&expected).unwrap();
+    for revision in expected.as_array_mut().unwrap() {
+        // Releases before 0.9.0 have no messages.
+        revision.as_object_mut().unwrap().entry("message").or_insert(Value::Null);
+    }
+    assert_eq!(history(member), expected);
 }
 
 /// Checks what the fixtures have from release 0.5.0 on.
