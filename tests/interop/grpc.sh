@@ -30,6 +30,9 @@ address=${endpoints#http://}
 export PATH=$programs:$PATH QUORATECTL_ENDPOINTS=$endpoints
 cd "$scratch"
 ln -s "${2:-$repository/proto}" proto
+# Stands in for the package python-etcd, which would hide stubs of the same name.
+mkdir etcd
+touch etcd/__init__.py
 
 fail() { echo "interop grpc: FAILED: $*" >&2; exit 1; }
 call() { grpcurl -plaintext -d "$2" "$address" "$1"; }
