@@ -20,6 +20,9 @@ const EXIT_HELD: u8 = 73;
 /// The exit code if a change is stored, but has not arrived everywhere: `EX_CONFIG` of sysexits.h.
 const EXIT_NOT_APPLIED: u8 = 78;
 
+/// The exit code if `--dry-run --exit-code` finds a difference: the first after those of sysexits.h, and that of no failure.
+const EXIT_DIFFERS: u8 = 79;
+
 /// The failure of a command. `Display` is the text after `Error: ` on standard error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -88,6 +91,9 @@ pub(crate) enum Error {
         /// Whether a reporter has rejected the change, or has died in its turn with it.
         is_rejected: bool,
     },
+    /// A dry run with `--exit-code` has printed a difference.
+    #[error("the keys differ")]
+    Differs,
     /// The user interrupted a long-running command, or the server ended its watch.
     #[error("{0}")]
     Interrupted(String),
@@ -123,6 +129,7 @@ impl Error {
             Self::BadFeature(_) => 4,
             Self::Interrupted(_) => 5,
             Self::NotApplied { .. } => EXIT_NOT_APPLIED,
+            Self::Differs => EXIT_DIFFERS,
             Self::Permanent(_) => EXIT_PERMANENT,
             Self::NoBackup(error) => error.exit_code(),
             Self::Program { code, .. } => *code,
@@ -164,7 +171,7 @@ impl Error {
     /// Whether `main` prints nothing.
     pub(crate) fn is_silent(&self) -> bool {
         match self {
-            Self::Reported => true,
+            Self::Reported | Self::Differs => true,
             Self::Io(error) => error.kind() == io::ErrorKind::BrokenPipe,
             _ => false,
         }

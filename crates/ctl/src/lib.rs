@@ -129,9 +129,9 @@ enum Verb {
     /// Keep the history of a prefix through compactions
     #[command(subcommand, long_about = retention::HELP)]
     Retention(retention::RetentionCommand),
-    /// Write the keys with a prefix as YAML or JSON
-    #[command(long_about = import::EXPORT_HELP)]
-    Export(import::ExportArgs),
+    /// Write the keys with a prefix as YAML, JSON or files
+    #[command(long_about = import::export::HELP)]
+    Export(import::export::ExportArgs),
     /// Apply YAML, JSON, TOML and other files, after showing what changes
     #[command(long_about = import::IMPORT_HELP)]
     Import(WithMessage<import::ImportArgs>),
@@ -393,7 +393,7 @@ fn run_verb<'a>(
         Verb::Undo(it) => Box::pin(import::undo::run(&it.args, flags, out)),
         Verb::Copy(it) => Box::pin(import::copy::run(&it.args, flags, out)),
         Verb::Rollout(args) => Box::pin(rollout::run(args, flags, out)),
-        Verb::Export(args) => Box::pin(import::export(args, flags, out)),
+        Verb::Export(args) => Box::pin(import::export::run(args, flags, out)),
         Verb::Import(it) => Box::pin(import::import(&it.args, flags, out)),
         Verb::Sync(args) => Box::pin(sync::run(args, flags, out)),
         Verb::Watch(args) => Box::pin(watch::watch(args, flags, out)),

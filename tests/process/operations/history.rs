@@ -142,7 +142,8 @@ fn rollback_restores_a_prefix_and_can_be_undone() {
     assert_eq!(
         ctl(at, &format!("rollback /app/ --to={time} --yes")),
         format!(
-            "At {time}, the store was at revision 3\n{plan}Applied 3 changes as revision 8\n\
+            "At {time}, the store was at revision 3\nchanged /app/a\ncreated /app/b\ndeleted /app/c\n\
+             Back to revision 3: 1 to create, 1 to change, 1 to delete\nApplied 3 changes as revision 8\n\
              To undo: quoratectl rollback /app/ --to=7\n"
         )
     );

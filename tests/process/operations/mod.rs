@@ -26,3 +26,4 @@ mod transfer;
 mod turns;
 mod turns_random;
 mod turns_scale;
+mod whole_files;

@@ -145,8 +145,9 @@ fn exported_keys_are_edited_compared_and_imported() {
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     writeln!(file.as_file(), "app/color: green\napp/new: 7").unwrap();
     let import = ["import", file.path().to_str().unwrap(), "--prune=app/"];
-    let (difference, error) = run(&import);
+    let (difference, _) = run(&[&import[..], &["--dry-run"]].concat());
     assert!(difference.contains("-blue\n+green\n"), "{difference}");
+    let (difference, error) = run(&import);
     assert!(difference.ends_with("1 to create, 1 to change, 1 to delete, 0 unchanged\n"));
     assert!(error.contains("--yes"), "without a terminal there is no confirmation: {error}");
     assert_eq!(run(&["export", "app/"]).0, yaml);

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{self, Receiver};
@@ -206,6 +206,37 @@ fn missing_permission_ends_sync_and_keeps_the_files() {
     assert!(sync("--user=app:secret sync /other/").contains("permission denied"));
     assert!(sync("--user=app:wrong sync /app/").contains("authentication failed"));
     assert_eq!(fs::read(folder.path().join("config/a")).unwrap(), b"1");
+}
+
+/// Regression: every user of the machine could read what the cluster shows only after a login.
+#[test]
+fn login_closes_a_new_directory_to_other_users() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    for line in ["put /app/a 1", "user add root:secret"] {
+        ctl(at, line);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    // Whether other users can reach the file.
+    let is_open = |name: &str, flags: &[&str]| {
+        let directory = folder.path().join(name);
+        assert_eq!(once(at, "/app/", &directory, flags), (0, String::new()));
+        let file = directory.join("a").canonicalize().unwrap();
+        let mut steps = file.ancestors().take_while(|step| !folder.path().ends_with(step));
+        steps.all(|step| step.metadata().unwrap().mode() & 0o005 != 0)
+    };
+    // The umask decides without a login.
+    let is_open_by_default = is_open("anonymous", &[]);
+    ctl(at, "auth enable");
+    let login = "--user=root:secret";
+    assert_eq!(is_open("anonymous", &[login]), is_open_by_default, "it exists already");
+    for layout in ["--layout=link", "--layout=volume"] {
+        assert!(!is_open(layout, &[login, layout]));
+        assert!(is_open(&format!("mode{layout}"), &[login, layout, "--mode=0644"]));
+        let mount = format!("mount{layout}");
+        fs::create_dir(folder.path().join(&mount)).unwrap();
+        assert_eq!(is_open(&mount, &[login, layout]), is_open_by_default);
+    }
 }
 
 /// Runs `sync --once` until all of its descendants have closed their output. Returns the exit code and the errors.

@@ -294,7 +294,7 @@ impl Line {
             ) => Source::Roles,
             ("lease revoke" | "lease timetolive" | "lease keep-alive", 0) => Source::Leases,
             ("sync" | "history" | "rollback" | "rollout", 0) | ("copy", 0 | 1) => Source::Keys,
-            ("import" | "sync", _) => Source::Files,
+            ("import" | "sync", _) | ("export", 1) => Source::Files,
             ("zookeeper ls" | "zookeeper get" | "zookeeper stat", 0) => Source::Znodes,
             (
                 "hashkv" | "snapshot save" | "snapshot status" | "snapshot restore"

@@ -10,6 +10,7 @@ use super::revert::{Change, UndoOnFailureArgs};
 use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
+use crate::keys::preview::PreviewArgs;
 use crate::keys::rollout::{Scope, WaitArgs, Written};
 use crate::print::Format;
 use crate::terminal::confirm_changes;
@@ -21,12 +22,8 @@ const RANGE_ATTEMPTS_MAX: usize = 5;
 /// The flags that these commands share.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct ApplyArgs {
-    /// Only show what would change
-    #[arg(long)]
-    dry_run: bool,
-    /// Show the names of the keys that change, but no values
-    #[arg(long)]
-    pub(super) keys_only: bool,
+    #[command(flatten)]
+    pub(super) preview: PreviewArgs,
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
@@ -91,7 +88,8 @@ impl ApplyArgs {
             batches.check_single()?;
         }
         batches.warn(&plan.changes);
-        if self.dry_run {
+        if self.preview.dry_run {
+            self.preview.end_dry_run(plan.changes.len())?;
             return Ok(Applied::DryRun);
         }
         if plan.changes.is_empty() {

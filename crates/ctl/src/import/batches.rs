@@ -38,8 +38,8 @@ const TXN_BYTES_MAX: u64 = 1024 * 1024;
 /// The largest response that gRPC clients accept by default.
 const WATCH_BYTES_MAX: u64 = 4 << 20;
 
-/// The largest request that etcd accepts by default. `make-mirror` sends each revision as one.
-const MIRROR_BYTES_MAX: u64 = 3 << 19;
+/// The largest request that etcd and Quorate accept by default. `make-mirror` sends each revision as one.
+const REQUEST_BYTES_MAX: u64 = 3 << 19;
 
 /// About what a pair takes besides its key and value.
 const PAIR_OVERHEAD_BYTES: u64 = 32;
@@ -175,7 +175,14 @@ impl Batches {
         let deleted = |it: &Difference| it.key().len() as u64 + PAIR_OVERHEAD_BYTES;
         let events: u64 =
             changes.iter().map(|it| it.new.as_ref().map_or_else(|| deleted(it), size)).sum();
-        if self.is_bulk && events > MIRROR_BYTES_MAX {
+        let largest = changes.iter().flat_map(|it| &it.new).max_by_key(|kv| size(kv));
+        if let Some(kv) = largest.filter(|kv| size(kv) > REQUEST_BYTES_MAX) {
+            eprintln!(
+                "Warning: {} exceeds 1.5 MiB, which members accept only with a larger --max-request-bytes",
+                readable(&kv.key)
+            );
+        }
+        if self.is_bulk && events > REQUEST_BYTES_MAX {
             eprintln!(
                 "Warning: this import exceeds 1.5 MiB in one revision, which stops mirrors such as `etcdctl \
                  make-mirror`. --split avoids that"

@@ -77,7 +77,7 @@ pub(crate) async fn run(
     let client = connect("copy", &with_room_for(&keys, flags))?;
     let goal = Goal { keys, prune: args.prune.then(|| to.into()), lists: BTreeSet::new() };
     let plan = goal.plan(&client).await?;
-    plan.show(args.apply.keys_only, out)?;
+    plan.show(args.apply.preview.hides_values(), out)?;
     args.leases.check(plan.existing())?;
     let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
     applied.wait_or_undo(&args.undo, &client, flags).await

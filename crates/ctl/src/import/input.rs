@@ -6,14 +6,19 @@ use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
 use quorate_etcd_files::text::{self, Encoding};
 
-use super::parse::{self, FileFormat, Problem, profiles};
+use super::overlay::{self, Layer};
+use super::parse::profiles::{self, Arguments};
+use super::parse::{self, FileFormat, Problem};
 use super::shapes::Shapes;
 use crate::error::Error;
+use crate::keys::path::directory_prefix;
 use crate::terminal::paint::readable;
 
 /// The files of an import, and how they are read.
@@ -22,9 +27,12 @@ pub(super) struct InputArgs {
     /// Put the keys of the files below this prefix
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<OsString>,
-    /// The format of the files; by default, that of their extension
+    /// The format of the files, by default that of their extension; `files` stores each file as one key
     #[arg(long, ignore_case = true)]
-    format: Option<FileFormat>,
+    format: Option<InputFormat>,
+    /// Let each FILE override the keys of the ones before it, as in base/ prod/
+    #[arg(long)]
+    overlay: bool,
     /// The encoding of files without a byte-order mark, such as windows-1252 or shift_jis; UTF-8 by default
     #[arg(long, value_name = "LABEL")]
     encoding: Option<Encoding>,
@@ -36,7 +44,40 @@ pub(super) struct InputArgs {
     files: Vec<PathBuf>,
 }
 
+/// The value of `--format`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum InputFormat {
+    /// Each file has keys and values in this format.
+    Parsed(FileFormat),
+    /// Each file is one value.
+    Files,
+}
+
+impl ValueEnum for InputFormat {
+    fn value_variants<'a>() -> &'a [Self] {
+        static ALL: LazyLock<Vec<InputFormat>> = LazyLock::new(|| {
+            let parsed = FileFormat::value_variants().iter().copied().map(InputFormat::Parsed);
+            parsed.chain([InputFormat::Files]).collect()
+        });
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            Self::Parsed(format) => format.to_possible_value(),
+            Self::Files => Some(PossibleValue::new("files")),
+        }
+    }
+}
+
 impl InputArgs {
+    fn file_format(&self) -> Option<FileFormat> {
+        match self.format? {
+            InputFormat::Parsed(format) => Some(format),
+            InputFormat::Files => None,
+        }
+    }
+
     pub(super) fn prefix(&self) -> &[u8] {
         self.prefix.as_deref().unwrap_or_default().as_bytes()
     }
@@ -55,14 +96,16 @@ impl Input {
     /// Reads the files of `args` for an import, which `prunes` other keys or keeps them.
     pub(super) fn read(args: &InputArgs, prunes: bool) -> Result<Input, Error> {
         args.files.iter().try_for_each(crate::local::check)?;
-        let mut files = Vec::new();
-        let mut skipped = Vec::new();
-        for path in &args.files {
-            files.extend(files_of(path, args.format, &mut skipped)?);
+        if args.format == Some(InputFormat::Files) {
+            return Input::read_whole_files(args);
         }
+        let mut skipped = Vec::new();
+        let groups = args.files.iter().map(|path| files_of(path, args.file_format(), &mut skipped));
+        let groups = groups.collect::<Result<Vec<_>, Error>>()?;
         let mut input = match args.profile.is_empty() {
-            true => Input::read_separate(&files, args)?,
-            false => Input::read_profiles(&files, args)?,
+            true if args.overlay => Input::read_layers(&groups, args)?,
+            true => Input::read_layers(&[groups.concat()], args)?,
+            false => Input::read_profiles(&groups, args)?,
         };
         let named = BTreeSet::from_iter(args.files.iter().flat_map(|path| path.canonicalize()));
         skipped.retain(|file| !file.canonicalize().is_ok_and(|path| named.contains(&path)));
@@ -79,48 +122,82 @@ impl Input {
         Ok(input)
     }
 
-    /// Reads files of which no two may contain the same key.
-    fn read_separate(files: &[PathBuf], args: &InputArgs) -> Result<Input, Error> {
-        let mut input = Input::default();
-        let mut all = BTreeMap::new();
-        for file in files {
-            let path = file.display();
-            let entries = read(file, args, parse::parse)?;
-            if files.len() > 1 && is_spring_profile(file) {
-                input.doubts.push(format!(
-                    "{path}: this Spring profile is merged with the other files; select one with --profile"
-                ));
-            }
-            entries.warnings().for_each(|warning| eprintln!("Warning: {path}: {warning}"));
-            input.doubts.extend(entries.doubts().map(|doubt| format!("{path}: {doubt}")));
-            input.shapes.extend(&entries.shapes);
-            for (key, entry) in entries.keys {
-                let line = entry.line;
-                if let Some((first_file, first)) = all.insert(key.clone(), (file, entry)) {
-                    return Err(Error::General(format!(
-                        "{path}: line {line}: duplicate key {}, first defined on line {} of {}",
-                        readable(&key),
-                        first.line,
-                        first_file.display()
-                    )));
-                }
-            }
+    /// Reads directories for `--format=files`.
+    fn read_whole_files(args: &InputArgs) -> Result<Input, Error> {
+        if args.encoding.is_some() || !args.profile.is_empty() {
+            let text =
+                "--format=files stores the bytes unchanged, so it takes no --encoding or --profile";
+            return Err(Error::BadArgs(text.to_owned()));
         }
-        input.keys = all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect();
-        Ok(input)
+        let keys = super::files::read(&args.files, &directory_prefix(args.prefix()), args.overlay)?;
+        // `sync` would skip a file below which stored keys stay.
+        let shapes = Shapes { complete: keys.keys().cloned().collect(), ..Shapes::default() };
+        Ok(Input { keys, shapes, doubts: Vec::new() })
     }
 
-    /// Reads files for `--profile`: later documents override earlier ones.
-    fn read_profiles(files: &[PathBuf], args: &InputArgs) -> Result<Input, Error> {
+    /// Reads groups of files, each of which overrides the ones before it.
+    fn read_layers(groups: &[Vec<PathBuf>], args: &InputArgs) -> Result<Input, Error> {
+        let mut all = Layer::default();
+        let mut doubts = Vec::new();
+        for files in groups {
+            all.cover_with(read_layer(files, args, &mut doubts)?);
+        }
+        Ok(Input { keys: all.keys, shapes: all.shapes, doubts })
+    }
+
+    /// Reads the files of each argument for `--profile`: later documents override earlier ones.
+    fn read_profiles(groups: &[Vec<PathBuf>], args: &InputArgs) -> Result<Input, Error> {
+        let files = groups.concat();
+        let arguments = if files.len() == 1 && args.files == files {
+            Arguments::SoleFile
+        } else if args.overlay {
+            let positions = groups.iter().enumerate().flat_map(|(at, files)| vec![at; files.len()]);
+            Arguments::Overlays(positions.collect())
+        } else {
+            Arguments::Unordered
+        };
         let read = |file: &PathBuf| Ok((file.clone(), read(file, args, parse::parse_documents)?));
-        let is_sole_argument = files.len() == 1 && args.files == files;
         let files = files.iter().map(read).collect::<Result<Vec<_>, Error>>()?;
-        let merged =
-            profiles::merge(&files, &args.profile, is_sole_argument).map_err(Error::General)?;
+        let merged = profiles::merge(&files, &args.profile, &arguments).map_err(Error::General)?;
         merged.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
         let keys = merged.properties.into_values().flatten().collect();
         Ok(Input { keys, shapes: merged.shapes, doubts: merged.doubts })
     }
+}
+
+/// Reads files of which no two may contain the same key.
+fn read_layer(
+    files: &[PathBuf],
+    args: &InputArgs,
+    doubts: &mut Vec<String>,
+) -> Result<Layer, Error> {
+    let mut shapes = Shapes::default();
+    let mut all = BTreeMap::new();
+    for file in files {
+        let path = file.display();
+        let entries = read(file, args, parse::parse)?;
+        if files.len() > 1 && is_spring_profile(file) {
+            doubts.push(format!(
+                "{path}: this Spring profile is merged with the other files; select one with --profile"
+            ));
+        }
+        entries.warnings().for_each(|warning| eprintln!("Warning: {path}: {warning}"));
+        doubts.extend(entries.doubts().map(|doubt| format!("{path}: {doubt}")));
+        shapes.extend(&entries.shapes);
+        for (key, entry) in entries.keys {
+            let line = entry.line;
+            if let Some((first_file, first)) = all.insert(key.clone(), (file, entry)) {
+                return Err(overlay::duplicate(format!(
+                    "{path}: line {line}: duplicate key {}, first defined on line {} of {}",
+                    readable(&key),
+                    first.line,
+                    first_file.display()
+                )));
+            }
+        }
+    }
+    let keys = all.into_iter().map(|(key, (_, entry))| (key, entry.value)).collect();
+    Ok(Layer { keys, shapes })
 }
 
 /// Whether the file is named like `application-prod.yml`.
@@ -146,7 +223,11 @@ fn files_of(
     if files.is_empty() {
         let kinds = format.extensions().join(" or ");
         let path = path.display();
-        return Err(Error::General(format!("{path}: no {kinds} files; --format selects others")));
+        return Err(Error::Hinted {
+            text: format!("{path}: no {kinds} files"),
+            hint: "--format=files stores each file as one key. Other values of --format select other files to parse."
+                .to_owned(),
+        });
     }
     Ok(files)
 }
@@ -202,7 +283,7 @@ fn read<T>(
             &"the file is UTF-8, so --encoding would garble it; save the other files as UTF-8, too",
         ));
     }
-    parse(&text, path, args.format, args.prefix()).map_err(|problem| failed(&problem))
+    parse(&text, path, args.file_format(), args.prefix()).map_err(|problem| failed(&problem))
 }
 
 #[cfg(test)]
@@ -214,6 +295,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let keys = |format| -> Result<Vec<Bytes>, String> {
             let files = vec![directory.path().to_owned()];
+            let format = Option::map(format, InputFormat::Parsed);
             let args = InputArgs { format, files, ..InputArgs::default() };
             Ok(Input::read(&args, false)
                 .map_err(|error| error.to_string())?

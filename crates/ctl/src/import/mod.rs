@@ -1,7 +1,9 @@
 //! `export` and `import`: keys as a file, to edit, review and keep in version control.
 //!
-//! - [`document`]: the files that `export` writes
+//! - [`export`]: that command, which writes a [`document`]
 //! - [`input`]: finds and reads the files of `import`, which [`parse`] parses
+//! - [`files`]: directories in which each file is one key, for both commands
+//! - [`overlay`]: lets later files override earlier ones
 //! - [`shapes`]: what they say about keys that they lack
 //! - [`plan`]: what an import changes
 //! - [`batches`]: the writes that apply these changes
@@ -13,7 +15,10 @@ mod apply;
 mod batches;
 pub(crate) mod copy;
 mod document;
+pub(crate) mod export;
+mod files;
 mod input;
+mod overlay;
 mod parse;
 mod plan;
 pub(crate) mod revert;
@@ -23,35 +28,22 @@ pub(crate) mod undo;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Write;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_proto::etcdserverpb::RangeRequest;
 
 use self::apply::ApplyArgs;
 use self::input::{Input, InputArgs};
 use self::plan::{Goal, Plan};
 use self::revert::UndoOnFailureArgs;
 use self::shapes::is_denied;
-use crate::client::range::key_range;
-use crate::client::{Client, client_and_format};
+use crate::client::Client;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::keys::leased::LeaseArgs;
-use crate::keys::moment::revision_at;
-use crate::keys::past::Source;
 use crate::keys::path::{SiblingArgs, Siblings, directory_prefix, shell_word};
-use crate::keys::time::Time;
-use crate::print::Format;
-use crate::terminal::paint::{counted, readable};
-
-/// Long help of `export`.
-pub(crate) const EXPORT_HELP: &str = "\
-Writes all keys that begin with PREFIX, with their values, as YAML or with `-w json` as JSON.
-
-The file is meant for people: edit it, review it, keep it in version control, and apply it with `import`. Keys with a \
-lease are left out, because they would never expire after an import. Use `snapshot save` for backups.";
+use crate::terminal::paint::readable;
 
 /// Long help of `import`.
 pub(crate) const IMPORT_HELP: &str = "\
@@ -66,26 +58,17 @@ FILE may be - for standard input, or a directory, whose .yaml, .yml and .json fi
 unless --prune names a prefix. Nothing outside --prefix is deleted. An import of up to 32 MiB is one revision. If \
 another client changes a key of the files or of --prune meanwhile, nothing of that revision is applied.
 
+With --format=files, each file below a directory becomes one key, named by its relative path, with its bytes unchanged. \
+.git is skipped. Links within the directory are followed; other links, and names that `sync` would skip, are refused.
+
+With --overlay, mappings and directories are merged. Values, lists and files replace earlier ones, and null or {} removes \
+them. A link leads to the file that replaces its target.
+
   quoratectl import config.yaml --prefix=/app/
   quoratectl export /app/ > app.yaml
-  quoratectl import app.yaml --prune=/app/";
-
-/// Arguments of `export`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ExportArgs {
-    /// Read the store at this revision; 0 is the current one
-    #[arg(long, default_value = "0", value_parser = crate::flags::parse_int)]
-    rev: i64,
-    /// Read the store as it was at this time, such as '2026-12-26 14:05' (UTC) or 10m
-    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "rev")]
-    at: Option<Time>,
-    /// Write the keys without PREFIX, for an import with --prefix
-    #[arg(long)]
-    strip_prefix: bool,
-    /// Only keys that begin with this; '' for all
-    #[arg(value_name = "PREFIX")]
-    prefix: OsString,
-}
+  quoratectl import app.yaml --prune=/app/
+  quoratectl import --format=files conf --prefix=/nginx/ --prune=/nginx/
+  quoratectl import --overlay base prod --prefix=/app/ --prune=/app/ --dry-run --exit-code";
 
 /// Arguments of `import`.
 #[derive(Args, Clone, Debug)]
@@ -108,70 +91,6 @@ pub(crate) struct ImportArgs {
     undo: UndoOnFailureArgs,
 }
 
-/// Runs `export`.
-pub(crate) async fn export(
-    args: &ExportArgs,
-    flags: &GlobalFlags,
-    out: &mut dyn Write,
-) -> Result<(), Error> {
-    let (client, format) = client_and_format(flags)?;
-    let style = match format {
-        Format::Simple => document::Style::Yaml,
-        Format::Json => document::Style::Json,
-        _ => {
-            let text = "export writes YAML by default, and JSON with -w json";
-            return Err(Error::BadFeature(text.to_owned()));
-        }
-    };
-    // `import --prefix` adds a missing slash, so remove it with the prefix.
-    let stripped =
-        if args.strip_prefix { directory_prefix(args.prefix.as_bytes()) } else { Vec::new() };
-    let prefix =
-        if args.strip_prefix { &OsString::from_vec(stripped.clone()) } else { &args.prefix };
-    let (key, range_end) = key_range(prefix, None, true, false);
-    let revision = match args.at {
-        Some(time) => revision_at(&client, (&key, &range_end), time).await?,
-        None => args.rev,
-    };
-    let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-    let mut pages = Source::find(&client, &request).await?.pages(&client, request);
-    // Buffer the whole export, so that a failure cannot leave a truncated file. `import --prune` would delete the keys
-    // that are missing from such a file.
-    let mut text = Vec::new();
-    let mut writer = document::Writer::new(style, &mut text);
-    let mut leased = 0_u64;
-    let mut siblings = Siblings::of(args.prefix.as_bytes());
-    while let Some(page) = pages.next().await? {
-        siblings.count(page.iter().map(|kv| &kv.key[..]));
-        for kv in &page {
-            if kv.lease == 0 {
-                writer.write(strip(&kv.key, &stripped)?, &kv.value)?
-            } else {
-                leased += 1
-            }
-        }
-    }
-    writer.finish()?;
-    out.write_all(&text)?;
-    siblings.warn();
-    if leased > 0 {
-        eprintln!("Left out {} with a lease.", counted(leased, "key"));
-    }
-    Ok(())
-}
-
-/// The rest of `key` after `prefix`. Fails if `import --prefix` would not give the same key again.
-fn strip<'k>(key: &'k [u8], prefix: &[u8]) -> Result<&'k [u8], Error> {
-    let name = &key[prefix.len()..];
-    if name.is_empty() || (prefix.ends_with(b"/") && name.starts_with(b"/")) {
-        return Err(Error::General(format!(
-            "--strip-prefix leaves no valid name for the key {}",
-            readable(key)
-        )));
-    }
-    Ok(name)
-}
-
 /// Runs `import`.
 pub(crate) async fn import(
     args: &ImportArgs,
@@ -190,7 +109,7 @@ pub(crate) async fn import(
     let client = apply::connect("import", &batches::with_room_for(&keys, flags))?;
     let mut goal = Goal { keys, prune, lists: shapes.lists.clone() };
     let plan = args.plan(&client, &mut goal).await?;
-    plan.show(args.apply.keys_only, out)?;
+    plan.show(args.apply.preview.hides_values(), out)?;
     if let Some(prefix) = &goal.prune {
         let pruned = plan.deleted_keys().filter(|key| goal.prunes(key));
         args.siblings.check(Siblings::of(prefix).count(pruned), "")?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_client::raw::prefix_range;
@@ -55,8 +56,14 @@ impl Span {
     }
 
     /// The keys that continue `stem` with a digit. `:` is the byte after `9`.
-    fn numbered(stem: &[u8]) -> Span {
+    pub(super) fn numbered(stem: &[u8]) -> Span {
         Span::between(stem, b"0", b":")
+    }
+
+    /// The span as a range. It must have a limit.
+    pub(super) fn range(&self) -> Range<Bytes> {
+        debug_assert!(self.start < self.end);
+        self.start.clone()..self.end.clone()
     }
 
     /// How many of the sorted `keys` are in the span.

@@ -20,6 +20,8 @@ pub(crate) struct Shapes {
     pub(super) lists: BTreeSet<Bytes>,
     /// The names at and below which the files have all keys: lists, null and empty mappings.
     pub(super) complete: BTreeSet<Bytes>,
+    /// The names of the mappings with a number among their names, which may set single items of a list.
+    pub(super) numbered: BTreeSet<Bytes>,
     /// The names of the other mappings, which are merged with the store.
     pub(super) mappings: BTreeSet<Bytes>,
 }
@@ -29,6 +31,15 @@ impl Shapes {
         self.lists.extend(other.lists.iter().cloned());
         self.complete.extend(other.complete.iter().cloned());
         self.mappings.extend(other.mappings.iter().cloned());
+        self.numbered.extend(other.numbered.iter().cloned());
+    }
+
+    pub(super) fn is_list(&self, name: &[u8]) -> bool {
+        [b"/", b"["].iter().any(|opening| self.lists.contains(&[name, &opening[..]].concat()[..]))
+    }
+
+    pub(super) fn is_mapping(&self, name: &[u8]) -> bool {
+        self.mappings.contains(name) || self.numbered.contains(name)
     }
 
     /// Describes the keys that contradict the files, but that `plan` keeps.

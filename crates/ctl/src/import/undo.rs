@@ -61,7 +61,7 @@ pub(crate) async fn run(
     let mut siblings = Siblings::of(args.prefix.as_deref().unwrap_or_default().as_bytes());
     args.siblings.check(siblings.count(plan.changes.iter().map(Difference::key)), "")?;
     rebase(&client, &mut plan, args.revision).await?;
-    plan.show(args.apply.keys_only, out)?;
+    plan.show(args.apply.preview.hides_values(), out)?;
     let restored = plan.changes.iter().flat_map(|change| &change.new);
     let restored = restored.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
     let client = connect("undo", &with_room_for(&restored, flags))?;

@@ -6,6 +6,7 @@
 //! - [`mod@time`]: the times that `--at` and `--to` accept. [`moment`]: their revisions
 //! - [`leased`]: the flag `--keep-leases`
 //! - [`message`]: the flag `--message`
+//! - [`preview`]: the flags `--dry-run`, `--exit-code` and `--keys-only`
 //! - [`rollout`]: who has applied a change, and the flag `--wait`
 
 pub(crate) mod diff;
@@ -14,5 +15,6 @@ pub(crate) mod message;
 pub(crate) mod moment;
 pub(crate) mod past;
 pub(crate) mod path;
+pub(crate) mod preview;
 pub(crate) mod rollout;
 pub(crate) mod time;

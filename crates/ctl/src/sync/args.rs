@@ -9,7 +9,9 @@ use clap::{ArgGroup, Args};
 
 use super::command::Runner;
 use super::directory::Layout;
+use super::disk::Access;
 use crate::duration;
+use crate::flags::GlobalFlags;
 
 const SERVICE_EXEC_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -50,7 +52,7 @@ pub(crate) struct SyncArgs {
     /// Let another cluster or prefix without settings delete the existing files
     #[arg(long, hide_short_help = true)]
     pub(super) allow_empty: bool,
-    /// Permissions of the files in octal, such as 0600; by default 0644 less the umask
+    /// Permissions of the files in octal, such as 0600; by default 0644 less the umask, but with a login or certificate, a new DIRECTORY admits only its owner and group
     #[arg(long, value_parser = parse_mode)]
     pub(super) mode: Option<u32>,
     /// The keys below this become files
@@ -71,6 +73,13 @@ impl SyncArgs {
 
     pub(super) fn layout(&self) -> Layout {
         self.layout.unwrap_or(if self.service { Layout::Volume } else { Layout::Link })
+    }
+
+    /// Keys that need a login or a certificate are not for all users of the machine, unless `--mode` says so.
+    pub(super) fn access(&self, flags: &GlobalFlags) -> Access {
+        let mut credentials = [&flags.user, &flags.auth_jwt_token].into_iter().chain(&flags.cert);
+        let is_anonymous = credentials.all(String::is_empty);
+        if is_anonymous || self.mode.is_some() { Access::Open } else { Access::Closed }
     }
 
     /// The name under which to report; `None` without `--report`.

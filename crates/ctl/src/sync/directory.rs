@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use super::disk::Access;
 use super::files::Files;
 use super::generation::{self, Differences, Generation, Label, Origin};
 use super::link::Link;
@@ -69,10 +70,10 @@ pub(super) struct Directory {
 
 impl Directory {
     /// Takes over `path`. Deletes the generations that earlier processes left, except for the one that is in use.
-    pub(super) fn open(path: &Path, layout: Layout, mode: u32) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, layout: Layout, mode: u32, access: Access) -> io::Result<Self> {
         let link = match layout {
-            Layout::Link => Link::open(path)?,
-            Layout::Volume => Link::open_volume(path, disk::directory_mode(mode))?,
+            Layout::Link => Link::open(path, access)?,
+            Layout::Volume => Link::open_volume(path, disk::directory_mode(mode), access)?,
         };
         let in_use = link.target()?;
         let entries = fs::read_dir(&link.store).and_then(Iterator::collect::<io::Result<Vec<_>>>);

@@ -11,6 +11,23 @@ use crate::error::at;
 /// If more files and directories than this need an fsync, flushing the whole file system once is faster.
 const FSYNCS_MAX: usize = 100;
 
+/// Whether users other than the owner and the group may enter the outermost directory, if `sync` creates it.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Open,
+    Closed,
+}
+
+impl Access {
+    /// The permissions of that directory, which would otherwise be `mode`.
+    pub(super) fn limit(self, mode: u32) -> u32 {
+        match self {
+            Self::Open => mode,
+            Self::Closed => mode & !0o007,
+        }
+    }
+}
+
 /// The permissions of directories: users who may read the files may also list and enter them.
 pub(super) fn directory_mode(file_mode: u32) -> u32 {
     let readers = file_mode & 0o044;

@@ -170,11 +170,7 @@ impl Files {
     }
 
     fn path_of<'a>(&self, key: &'a [u8]) -> Result<&'a str, &'static str> {
-        let path = path_of(&key[self.prefix.len()..])?;
-        if self.reserved.contains(&parents(path).next().unwrap_or(path)) {
-            return Err("the name is reserved in a volume");
-        }
-        Ok(path)
+        unreserved_path_of(&key[self.prefix.len()..], self.reserved)
     }
 
     /// The key of the file at `path`.
@@ -186,6 +182,18 @@ impl Files {
 /// The directories that lead to `path`, from the outermost.
 pub(super) fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.match_indices('/').map(|(end, _)| &path[..end])
+}
+
+/// Like [`path_of`], but also refuses the `reserved` names at the top level.
+pub(super) fn unreserved_path_of<'a>(
+    rest: &'a [u8],
+    reserved: &[&str],
+) -> Result<&'a str, &'static str> {
+    let path = path_of(rest)?;
+    if reserved.contains(&parents(path).next().unwrap_or(path)) {
+        return Err("the name is reserved in a volume");
+    }
+    Ok(path)
 }
 
 /// Converts the part of a key after the prefix to a relative path. The error says why it is not a valid path.

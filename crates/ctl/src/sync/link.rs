@@ -20,7 +20,7 @@ use std::path::{self, Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use super::disk::{self, create_directory, fsync, is_directory, set_directory_mode};
+use super::disk::{self, Access, create_directory, fsync, is_directory, set_directory_mode};
 use super::files::parents;
 use super::volume::{DATA, RESERVED, STORE, Volume};
 use crate::error::at;
@@ -43,13 +43,14 @@ pub(super) struct Link {
     /// The hidden directory.
     pub(super) store: PathBuf,
     volume: Option<Volume>,
+    access: Access,
     /// The kernel releases the lock when the process exits, even after a crash.
     _lock: File,
 }
 
 impl Link {
     /// Checks that `path` can be replaced, and creates and locks the hidden directory.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, access: Access) -> io::Result<Self> {
         let (Some(name), Some(parent)) = (path.file_name(), path.parent()) else {
             return Err(refusal(path, "cannot be replaced"));
         };
@@ -59,9 +60,8 @@ impl Link {
         let occupant = occupant(&path, &store)?;
         fs::create_dir_all(&parent).map_err(at(&parent))?;
         match fs::DirBuilder::new().mode(0o700).create(&store) {
-            // Let all users enter the hidden directory. Access is restricted by the generations inside it, which have
-            // the modes that the user asked for.
-            Ok(()) => set_directory_mode(&store, 0o755)?,
+            // The generations inside the hidden directory have the modes that the user asked for.
+            Ok(()) => set_directory_mode(&store, access.limit(0o755))?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) if matches!(occupant, Occupant::EmptyDirectory(_)) => {
                 return Err(refusal(&path, &format!("cannot be replaced ({error})")));
@@ -72,20 +72,20 @@ impl Link {
         if let Occupant::EmptyDirectory(directory) = occupant {
             inherit_access(&store, &directory)?;
         }
-        Ok(Self { path, store, volume: None, _lock: lock })
+        Ok(Self { path, store, volume: None, access, _lock: lock })
     }
 
     /// Creates or repairs a volume at `root` whose directories have the permissions `mode`, and locks it. If `root` has
     /// the default layout, converts it.
-    pub(super) fn open_volume(root: &Path, mode: u32) -> io::Result<Self> {
+    pub(super) fn open_volume(root: &Path, mode: u32, access: Access) -> io::Result<Self> {
         let root: PathBuf = path::absolute(root)?.components().collect();
         let former_store = store_beside(&root);
         if let Ok(Occupant::Link(_)) = occupant(&root, &former_store) {
-            Self::open(&root)?.convert(mode)?;
+            Self::open(&root, access)?.convert(mode)?;
         }
         let (path, store) = (root.join(DATA), root.join(STORE));
         let volume = Volume { root, mode };
-        volume.create()?;
+        volume.create(access)?;
         if !is_directory(&store) {
             create_directory(&store, 0o755)?;
         }
@@ -95,7 +95,7 @@ impl Link {
             fs::remove_dir_all(&former_store).map_err(at(&former_store))?;
         }
         volume.repair()?;
-        Ok(Self { path, store, volume: Some(volume), _lock: lock })
+        Ok(Self { path, store, volume: Some(volume), access, _lock: lock })
     }
 
     /// Creates and locks the hidden directory again if it is gone.
@@ -109,9 +109,9 @@ impl Link {
                 if volume.root.exists() {
                     create_directory(&self.store, 0o755)?;
                 }
-                Self::open_volume(&volume.root, volume.mode)?
+                Self::open_volume(&volume.root, volume.mode, self.access)?
             }
-            None => Self::open(&self.path)?,
+            None => Self::open(&self.path, self.access)?,
         };
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Link {
         let Some(original) = self.target()? else { return Ok(()) };
         let root = self.store.join(CONVERTED);
         fs::remove_dir_all(&root).ok();
-        let converted = Self::open_volume(&root, mode)?;
+        let converted = Self::open_volume(&root, mode, self.access)?;
         inherit_access(&root, &fs::metadata(&self.store)?)?;
         set_directory_mode(&root, fs::metadata(&root)?.mode() & mode)?;
         let copy = converted.store.join(original.file_name().expect("generations have names"));

@@ -83,6 +83,11 @@ if it has last succeeded with the same files. `quoratectl rollout` shows the tur
 
   quoratectl sync /app/ /etc/app/config --service --max-parallel=1 -- /usr/local/bin/reload-and-verify-app";
 
+/// The relative path for the part of a key after the prefix. The error says why some layout skips that key.
+pub(crate) fn file_path(rest: &[u8]) -> Result<&str, &'static str> {
+    files::unreserved_path_of(rest, volume::RESERVED)
+}
+
 #[allow(clippy::useless_conversion, reason = "a mode has 16 bits on macOS")]
 fn default_mode() -> u32 {
     // The umask can only be read by setting it.
@@ -104,7 +109,7 @@ pub(crate) async fn run(
     let is_json = format.is_json()?;
     let prefix = directory_prefix(args.prefix.as_bytes());
     let mode = args.mode.unwrap_or_else(default_mode);
-    let directory = Directory::open(&args.directory, args.layout(), mode)?;
+    let directory = Directory::open(&args.directory, args.layout(), mode, args.access(flags))?;
     let reporter = args.reporter_name().map(|name| Reporter::new(&client, &prefix, &name));
     let reporter = reporter.transpose()?;
     let turns = reporter.as_ref().zip(args.max_parallel).map(|(reporter, max_parallel)| {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
 use super::directory::{Directory, Layout};
+use super::disk::Access;
 use super::files::Files;
 use super::generation::{self, Generation, Label};
 use super::volume::{RESERVED, Volume};
@@ -30,7 +31,7 @@ impl Subject {
     }
 
     fn with_layout(path: &Path, layout: Layout, mode: u32) -> Self {
-        let directory = Directory::open(path, layout, mode).unwrap();
+        let directory = Directory::open(path, layout, mode, Access::Open).unwrap();
         Self { files: Files::new(b"", layout.reserved()), directory }
     }
 
@@ -87,7 +88,10 @@ fn scratch() -> (tempfile::TempDir, PathBuf) {
 }
 
 fn refusal(path: &Path) -> String {
-    Directory::open(path, Layout::Link, 0o644).err().expect("the path is refused").to_string()
+    Directory::open(path, Layout::Link, 0o644, Access::Open)
+        .err()
+        .expect("the path is refused")
+        .to_string()
 }
 
 #[test]
@@ -325,7 +329,7 @@ fn link_becomes_a_volume_with_the_same_files_and_protection() {
     fs::set_permissions(&path, Permissions::from_mode(0o750)).unwrap();
     let mut subject = Subject::open(&path, 0o644);
     subject.write(&[("lock", "1"), ("a/b", "2"), ("..data", "3")]);
-    assert!(Directory::open(&path, Layout::Volume, 0o644).is_err(), "it is locked");
+    assert!(Directory::open(&path, Layout::Volume, 0o644, Access::Open).is_err(), "it is locked");
     drop(subject);
     fs::create_dir_all(parent.path().join(".config.sync/volume/half")).unwrap();
     let _subject = Subject::volume(&path.join(""));
@@ -336,18 +340,35 @@ fn link_becomes_a_volume_with_the_same_files_and_protection() {
 }
 
 #[test]
+fn closed_directory_stays_closed_if_it_is_deleted_or_converted() {
+    let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o777;
+    let (parent, path) = scratch();
+    let store = parent.path().join(".config.sync");
+    for (layout, outermost) in [(Layout::Link, &store), (Layout::Volume, &path)] {
+        let directory = Directory::open(&path, layout, 0o644, Access::Closed).unwrap();
+        let mut subject = Subject { files: Files::new(b"", layout.reserved()), directory };
+        subject.write(&[("a", "1")]);
+        assert_eq!(mode(outermost), 0o750);
+        fs::remove_dir_all(outermost).unwrap();
+        subject.directory.repair(&subject.files).unwrap();
+        assert_eq!(mode(outermost), 0o750);
+        assert_eq!(mode(&path.join("a")), 0o644);
+    }
+}
+
+#[test]
 fn volume_writes_neither_outside_itself_nor_to_its_own_names() {
     let (_parent, path) = scratch();
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("a"), "mine").unwrap();
-    assert!(Directory::open(outside.path(), Layout::Volume, 0o644).is_err());
+    assert!(Directory::open(outside.path(), Layout::Volume, 0o644, Access::Open).is_err());
     fs::create_dir_all(path.join("lost+found")).unwrap();
     let mut subject = Subject::volume(&path);
     symlink(outside.path(), path.join("link")).unwrap();
     subject.write(&[("link/a", "1"), ("link/b", "1"), ("..data", "1"), ("..sync/lock", "1")]);
     assert_eq!(listing(&path), "link/a=1 link/b=1");
     assert_eq!(listing(outside.path()), "a=mine");
-    assert!(Directory::open(&path, Layout::Volume, 0o644).is_err(), "it is locked");
+    assert!(Directory::open(&path, Layout::Volume, 0o644, Access::Open).is_err(), "it is locked");
 }
 
 /// Regression: a file that was changed by hand stayed in all later revisions.

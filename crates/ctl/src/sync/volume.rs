@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use super::disk::{self, create_directory, fsync, is_directory, set_directory_mode};
+use super::disk::{self, Access, create_directory, fsync, is_directory, set_directory_mode};
 use super::files::parents;
 use crate::error::at;
 
@@ -36,12 +36,12 @@ pub(super) struct Volume {
 
 impl Volume {
     /// Creates the root if it is missing. Fails if it has files but is not a volume.
-    pub(super) fn create(&self) -> io::Result<()> {
+    pub(super) fn create(&self, access: Access) -> io::Result<()> {
         let entries = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let parent = self.root.parent().expect("the root directory exists");
                 fs::create_dir_all(parent).map_err(at(parent))?;
-                create_directory(&self.root, self.mode)?;
+                create_directory(&self.root, access.limit(self.mode))?;
                 return fsync(parent);
             }
             entries => entries.map_err(at(&self.root))?,

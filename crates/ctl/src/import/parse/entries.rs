@@ -141,6 +141,13 @@ impl Entries {
         Ok(())
     }
 
+    /// Notes that `name` is a mapping with a number among its names.
+    pub(super) fn add_numbered(&mut self, line: usize, name: &str) -> Result<(), Problem> {
+        let key = self.charged_key(line, name)?;
+        self.shapes.numbered.insert(key);
+        Ok(())
+    }
+
     fn charged_key(&mut self, line: usize, name: &str) -> Result<Bytes, Problem> {
         let key = self.key(name);
         self.charge(line, size_of::<Bytes>() + key.len())?;

@@ -33,6 +33,26 @@ pub(crate) struct Merged {
     pub(crate) doubts: Vec<String>,
 }
 
+/// What the command line says about the files.
+pub(crate) enum Arguments {
+    /// It names one file, which is read whatever its name, because the user has selected it.
+    SoleFile,
+    /// Spring's order applies to all files.
+    Unordered,
+    /// With `--overlay`, the position of each file's argument. Spring's order applies within one argument.
+    Overlays(Vec<usize>),
+}
+
+impl Arguments {
+    /// Files of a higher layer override those of a lower one.
+    fn layer_of(&self, file_index: usize) -> usize {
+        match self {
+            Self::Overlays(positions) => positions[file_index],
+            Self::SoleFile | Self::Unordered => 0,
+        }
+    }
+}
+
 /// The name with dots as separators, and without what Spring ignores: letter case, `-` and `_`.
 fn relaxed(name: &str) -> String {
     name.replace(['/', '['], ".").replace(['-', '_', ']'], "").to_lowercase()
@@ -98,20 +118,19 @@ fn activate(plain: &[&(PathBuf, Vec<Entries>)], requested: &[String]) -> Vec<Str
 
 /// Merges the documents of `files` that apply with the `requested` profiles. Files with a profile in their name come
 /// last, in the order of the profiles. Otherwise `application.*` comes first, and `.properties` after YAML.
-///
-/// A file that `is_sole_argument` is read whatever its name, because the user has selected it.
 pub(crate) fn merge(
     files: &[(PathBuf, Vec<Entries>)],
     requested: &[String],
-    is_sole_argument: bool,
+    arguments: &Arguments,
 ) -> Result<Merged, String> {
+    let is_sole_argument = matches!(arguments, Arguments::SoleFile);
     let is_plain = |file: &Path| is_sole_argument || profile_of(file, files).is_none();
     let plain = Vec::from_iter(files.iter().filter(|(file, _)| is_plain(file)));
     let active = activate(&plain, requested);
     let mut merged = Merged::default();
     let mut expressions = Expressions { active: &active, named: BTreeSet::new() };
     let mut selected = Vec::new();
-    for (file, documents) in files {
+    for (index, (file, documents)) in files.iter().enumerate() {
         let path = file.display();
         let profile = profile_of(file, files);
         expressions.named.extend(profile.map(str::to_owned));
@@ -133,33 +152,49 @@ pub(crate) fn merge(
             }
             merged.warnings.extend(document.warnings().map(|warning| format!("{path}: {warning}")));
             merged.doubts.extend(document.doubts().map(|doubt| format!("{path}: {doubt}")));
-            selected
-                .push(((rank, !is_shared(file), FileFormat::Properties.selects(file)), document));
+            let is_properties = FileFormat::Properties.selects(file);
+            let order = (arguments.layer_of(index), rank, !is_shared(file), is_properties);
+            selected.push((order, document));
         }
     }
     selected.sort_by_key(|(rank, _)| *rank);
     selected.into_iter().for_each(|(_, document)| merged.add(document));
-    for profile in
-        requested.iter().filter(|it| *it != "default" && !expressions.named.contains(*it))
-    {
+    let is_unknown = |profile: &&String| {
         let group = relaxed(&format!("spring.profiles.group.{profile}"));
-        if !merged.properties.keys().any(|name| is_value_of(name, &group)) {
-            merged.doubts.push(format!("no document or file is for the profile {profile}"));
-        }
+        *profile != "default"
+            && !expressions.named.contains(*profile)
+            && !merged.properties.keys().any(|name| is_value_of(name, &group))
+    };
+    let unknown = Vec::from_iter(requested.iter().filter(is_unknown));
+    if mixes_services(files, arguments) {
+        // Such files are probably no Spring application's, so a second doubt about the profile would only confuse.
+        merged.doubts.push(
+            "files of several services are merged. If later arguments should override earlier ones, use --overlay, \
+             which needs no --profile"
+                .to_owned(),
+        );
+    } else {
+        let doubt = |profile| format!("no document or file is for the profile {profile}");
+        merged.doubts.extend(unknown.into_iter().map(doubt));
     }
     if requested == ["default"] && merged.properties.contains_key("spring.profiles.active") {
         merged.doubts.push(
             "spring.profiles.active has no effect; name its profiles in --profile".to_owned(),
         );
     }
-    let services =
-        files.iter().filter(|(file, _)| !is_shared(file) && profile_of(file, files).is_none());
-    if BTreeSet::from_iter(services.map(|(file, _)| file.file_stem())).len() > 1 {
-        merged.doubts.push(
-            "files of several services are merged, and later ones override earlier ones".to_owned(),
-        );
-    }
     Ok(merged)
+}
+
+/// Whether one layer has the files of several services.
+fn mixes_services(files: &[(PathBuf, Vec<Entries>)], arguments: &Arguments) -> bool {
+    let mut services = BTreeMap::new();
+    let paths = files.iter().map(|(file, _)| file).enumerate();
+    paths.filter(|(_, file)| !is_shared(file) && profile_of(file, files).is_none()).any(
+        |(index, file)| {
+            *services.entry(arguments.layer_of(index)).or_insert(file.file_stem())
+                != file.file_stem()
+        },
+    )
 }
 
 impl Merged {

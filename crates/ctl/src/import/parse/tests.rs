@@ -471,7 +471,11 @@ fn with_profiles(files: &[(&str, &str)], names: &str) -> String {
         (path.into(), parse_documents(text, Path::new(path), None, b"").unwrap())
     };
     let names = Vec::from_iter(names.split(',').map(str::to_owned));
-    match profiles::merge(&Vec::from_iter(files.iter().map(parse)), &names, false) {
+    match profiles::merge(
+        &Vec::from_iter(files.iter().map(parse)),
+        &names,
+        &profiles::Arguments::Unordered,
+    ) {
         Ok(merged) => {
             let pairs = merged.properties.values().flatten();
             let pairs = pairs.map(|(key, value)| format!("{}={}", readable(key), readable(value)));

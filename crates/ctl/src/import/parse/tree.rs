@@ -128,7 +128,7 @@ fn add_fields(
                 let [name, key] = [&*field.name, &key].map(|it| readable(it.as_bytes()));
                 format!(
                     "the name {name} becomes part of the path {key}, so readers get another name, and `sync` may \
-                     skip it; to keep it, store the file as one value with `put KEY < FILE`"
+                     skip it; to keep it, store the file as one value with --format=files"
                 )
             });
         }
@@ -178,6 +178,8 @@ fn add(
                 // A mapping with numbers as names may set single items of a list.
                 if fields.iter().all(|field| field.name.parse::<u64>().is_err()) {
                     entries.add_mapping(line, path)?;
+                } else {
+                    entries.add_numbered(line, path)?;
                 }
                 add_fields(path, fields, depth + 1, entries)?;
             }

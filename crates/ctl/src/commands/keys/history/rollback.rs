@@ -30,6 +30,7 @@ use crate::keys::diff::{self, Difference};
 use crate::keys::moment::{explain_unsupported, is_future, revision_at};
 use crate::keys::past::{is_refusal, note_if_compacted};
 use crate::keys::path::{SiblingArgs, Siblings, shell_word};
+use crate::keys::preview::PreviewArgs;
 use crate::keys::rollout::{Scope, Written};
 use crate::keys::time::EXAMPLES;
 use crate::keys::time::Time;
@@ -63,14 +64,10 @@ pub(crate) struct RollbackArgs {
     exact: bool,
     #[command(flatten)]
     siblings: SiblingArgs,
-    /// Show the names of the keys that change, but no values
-    #[arg(long)]
-    keys_only: bool,
+    #[command(flatten)]
+    preview: PreviewArgs,
     #[command(flatten)]
     undo: UndoOnFailureArgs,
-    /// Only show what would change
-    #[arg(long)]
-    dry_run: bool,
     /// Apply the changes without asking
     #[arg(long, short = 'y')]
     yes: bool,
@@ -109,7 +106,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let (client, format) = client_and_format(flags)?;
     let is_json = format.is_json()?;
-    if is_json && !args.yes && !args.dry_run {
+    if is_json && !args.yes && !args.preview.dry_run {
         return Err(Error::BadArgs("-w json needs --yes or --dry-run".to_owned()));
     }
     let (key, range_end) = key_range(&args.prefix, None, !args.exact, false);
@@ -139,11 +136,11 @@ pub(crate) async fn run(
         if let Target::Time(time) = args.to {
             writeln!(out, "At {time}, the store was at revision {revision}")?;
         }
-        rollback.show(&plan, args.keys_only, out)?;
+        rollback.show(&plan, args.preview.hides_values(), out)?;
         out.flush()?;
     }
     let mut written = None;
-    if !args.dry_run && !plan.changes.is_empty() {
+    if !args.preview.dry_run && !plan.changes.is_empty() {
         if !args.yes {
             confirm_changes()?;
         }
@@ -155,15 +152,19 @@ pub(crate) async fn run(
         });
     }
     if is_json {
-        writeln!(out, "{}", harmless_json(&rollback.describe(&plan, written, args.keys_only)))?;
+        writeln!(
+            out,
+            "{}",
+            harmless_json(&rollback.describe(&plan, written, args.preview.keys_only))
+        )?;
     } else if let Some(written) = written {
         writeln!(out, "Applied {} as revision {written}", counted(plan.changes.len(), "change"))?;
         let undo = Rollback { revision: written - 1, ..rollback };
         writeln!(out, "To undo: {}", undo.command_line())?;
     }
     out.flush()?;
-    if args.dry_run {
-        return Ok(());
+    if args.preview.dry_run {
+        return args.preview.end_dry_run(plan.changes.len());
     }
     wait(args, &client, &plan, written, flags).await
 }
