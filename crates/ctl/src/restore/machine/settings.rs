@@ -156,8 +156,10 @@ pub(super) fn resolved(path: &Path) -> PathBuf {
 
 /// Reads a `--config-file` or an `EnvironmentFile`, depending on the extension.
 fn read_file(path: &Path) -> Result<OfflineConfig, Error> {
-    let text = read_text(path).map_err(|error| unreadable(path.display(), error))?;
-    let config = if path.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json") {
+    let is_config = path.extension().is_some_and(|it| it == "yaml" || it == "yml" || it == "json");
+    let text = if is_config { read_text(path) } else { read_environment_file(path) };
+    let text = text.map_err(|error| unreadable(path.display(), error))?;
+    let config = if is_config {
         OfflineConfig::from_file(&text)
     } else {
         let variables = parse_environment_file(&text.replace("\r\n", "\n"));
@@ -175,6 +177,18 @@ fn read_file(path: &Path) -> Result<OfflineConfig, Error> {
 
 fn read_text(path: &Path) -> io::Result<String> {
     text::read(&fs::read(path)?)
+}
+
+/// Like [`read_text`], but a comment may be in any encoding, as it may for systemd.
+fn read_environment_file(path: &Path) -> io::Result<String> {
+    let mut bytes = fs::read(path)?;
+    for line in bytes.split_mut(|byte| *byte == b'\n') {
+        let is_comment = matches!(line.trim_ascii_start(), [b'#' | b';', ..]);
+        if is_comment && str::from_utf8(line).is_err() {
+            line.fill(b'#');
+        }
+    }
+    text::read(&bytes)
 }
 
 fn unreadable(source: impl Display, error: impl Display) -> Error {
@@ -245,6 +259,17 @@ mod tests {
         fs::write(&file, "export ETCD_NAME=a\nexport ETCD_DATA_DIR=/a\n").unwrap();
         let error = read_file(file.path()).map(drop).unwrap_err().to_string();
         assert!(error.contains("`export`"), "{error}");
+    }
+
+    /// Regression: the member started with such a file, but could not be reset.
+    #[test]
+    fn only_comments_may_have_another_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, b" # f\xfcr a\r\n; \xe9\nETCD_NAME=a\n").unwrap();
+        assert_eq!(read_file(file.path()).unwrap().name(), "a");
+        fs::write(&file, b"# f\xfcr a\nETCD_DATA_DIR=/\xe9\n").unwrap();
+        let error = read_file(file.path()).map(drop).unwrap_err().to_string();
+        assert!(error.contains("line 2"), "{error}");
     }
 
     #[test]
