@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints the shell, Python, Go, Java, JavaScript and TypeScript files that were added to git since release 0.3.0,
+# Lints the shell, Python, Go, Java, JavaScript and TypeScript files that were added to git since `baseline`,
 # including tests, and type-checks the new Python and TypeScript files outside tests. Older files are exempt, even if
 # they have been moved. console/check.sh covers the sources and tests of the console.
 set -euo pipefail

@@ -3,8 +3,8 @@
 //! Start scripts test for that file to learn whether a member has data. If it is missing, some of them remove the member
 //! from its cluster. So a member with data keeps a short text there.
 //!
-//! **Invariant:** the file exists only beside an `IDENTITY` above feature level 0. Without `IDENTITY`, earlier releases
-//! would mistake the directory for etcd's. Release 0.1.0, which can still run at level 0, would do so in any case.
+//! **Invariant:** the file exists only beside an `IDENTITY` above feature level 0. Without `IDENTITY`, the directory would
+//! be mistaken for etcd's, and the layout of level 0 has no such file.
 
 use std::fs::{self, File};
 use std::io::Read;

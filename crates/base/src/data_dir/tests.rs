@@ -148,10 +148,7 @@ fn recorded_version_never_decreases() {
     let identity = dir.path().join("data/member/IDENTITY");
     let mut opened = claimed(&dir);
     let first = fs::read_to_string(&identity).unwrap();
-    assert!(
-        first.starts_with("quorate-data 1\ncluster c1\n"),
-        "release 0.1.0 can read it: {first}"
-    );
+    assert!(first.starts_with("quorate-data 1\ncluster c1\n"), "level 0 keeps its format: {first}");
     opened.record_version(ClusterVersion { level, incarnation: 0xb }).unwrap();
     assert!(fs::read_to_string(&identity).unwrap().starts_with("quorate-data 2\nlevel 1\n"));
     opened.record_version(ClusterVersion::default()).unwrap();
