@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 use quorate_proto::quorate::operate::membership_client::MembershipClient;
 use quorate_proto::quorate::operate::{ContinueAloneRequest, Survivor};
 use rustix::process::Signal;
@@ -184,6 +186,31 @@ async fn running_member_continues_alone_for_root() {
     ctl(&endpoint, &as_root("downgrade validate 3.6"));
     let [log_copy]: [PathBuf; 1] = copies(&scratch.path().join("a/log")).try_into().unwrap();
     assert!(log_copy.join("IDENTITY").exists() && log_copy.join("wal").exists());
+}
+
+/// Regression: the old password worked, although continuing alone applies its change.
+#[tokio::test]
+#[ignore = "slow"]
+async fn old_password_of_root_is_refused_once_its_change_is_logged() {
+    // The leader must accept the change before it notices that it has lost its majority.
+    let cluster = Cluster::start_with(&program_under_test(), 2, &["--election-timeout=3000"]);
+    let leader = cluster.leader().await;
+    let endpoint = cluster.members[leader].endpoint();
+    ctl(endpoint, "user add root:old");
+    ctl(endpoint, "auth enable");
+    let mut auth = AuthClient::new(channel(endpoint, Duration::from_secs(2)));
+    let login = AuthenticateRequest { name: "root".into(), password: "old".into() };
+    let token = auth.authenticate(login).await.unwrap().into_inner().token;
+
+    cluster.members[1 - leader].signal(Signal::STOP);
+    let mut change = Request::new(AuthUserChangePasswordRequest {
+        name: "root".into(),
+        password: "new".into(),
+        ..AuthUserChangePasswordRequest::default()
+    });
+    change.metadata_mut().insert("token", token.parse().unwrap());
+    auth.user_change_password(change).await.expect_err("no majority stores it");
+    assert_fails(endpoint, &format!("--user=root:old {CONTINUE}"), "cannot check a login yet");
 }
 
 #[tokio::test]
