@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
@@ -212,7 +212,7 @@ impl<P: MemberFiles> Boot<P> {
             self.membership.detect_stale_disk(&peers, &files.log, identity);
         }
         let rejoin_began = clock::now();
-        rejoin(&peers, &files, REJOIN_ELECTION_TIMEOUTS * self.options.election_timeout).await?;
+        rejoin(&peers, &files, &self.node_options).await?;
         // Other machines cannot have been members beside one at the default URL.
         let may_have_grown = is_founder && self.advertised_urls.is_some();
         let wait = alone::wait_for_calls(&files, &peers, may_have_grown, began, &self.node_options);
@@ -475,8 +475,13 @@ async fn wait_for_upgrade<E: std::error::Error + 'static>(
 async fn rejoin<E: std::error::Error + 'static>(
     peers: &Peers,
     files: &OpenedFiles,
-    timeout: Duration,
+    options: &NodeOptions,
 ) -> Result<(), BootError<E>> {
+    // A copy may have reported the removal. If it is real, the others report it again.
+    if options.serves_diverged {
+        files.log.set_removed(false).await;
+    }
+    let timeout = REJOIN_ELECTION_TIMEOUTS * options.election_timeout;
     tokio::select! {
         biased;
         () = peers.removed_members().wait_removed() => {}
@@ -485,7 +490,7 @@ async fn rejoin<E: std::error::Error + 'static>(
         }
     }
     if peers.removed_members().is_removed() {
-        files.log.mark_removed().await;
+        files.log.set_removed(true).await;
         return Err(BootError::Removed);
     }
     Ok(())
@@ -503,6 +508,7 @@ async fn open_files<P: MemberFiles>(
     cluster.record_learner(&files.log).await?;
     complete_forced_cluster(&files.log, &files.state).await?;
     peers.removed_members().update(&files.state);
+    peers.copied_disk().set_log(&files.log);
     service.set_log(files.log.clone());
     Ok(files)
 }

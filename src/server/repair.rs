@@ -240,7 +240,8 @@ async fn removed() -> ExitCode {
     tracing::warn!("the data-dir used by this member must be removed");
     tracing::warn!(
         "to use this machine again, run `quoratectl member reset`, start the member, and add it. Keep the old data if the \
-         cluster was continued from one member: it may have the only copy of some writes"
+         cluster was continued from one member: it may have the only copy of some writes. If that member is a \
+         clone, stop it, and start this one once with --quorate-serve-diverged"
     );
     tokio::time::sleep(REMOVED_PAUSE).await;
     ExitCode::SUCCESS

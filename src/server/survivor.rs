@@ -84,9 +84,9 @@ async fn check_unchanged(member: &Member, confirmed: &Survivor) -> Result<(), St
     // The last index is left out: a former leader may still append entries, and those are kept.
     let facts = |it: &Survivor| {
         let others = it.others.iter().map(|other| (other.id, other.error.is_empty()));
-        (it.id, it.committed_index, Vec::from_iter(others))
+        (it.id, it.committed_index, it.has_diverged, Vec::from_iter(others))
     };
-    if facts(&current) == facts(confirmed) && !current.others.is_empty() {
+    if facts(&current) == facts(confirmed) && (current.has_diverged || !current.others.is_empty()) {
         Ok(())
     } else {
         Err(outdated())

@@ -243,7 +243,7 @@ fn messages_of_level_1(lines: &mut Lines) {
         committed: true,
         min_log_id: log_id,
         had_force_flag: false,
-        was_removed: false,
+        ..StoredVote::default()
     };
     lines.message("stored_vote", &stored);
     let raise = RaiseLevel {

@@ -635,6 +635,9 @@ pub struct Survivor {
     /// Empty if it is the only voter already.
     #[prost(message, repeated, tag = "5")]
     pub others: ::prost::alloc::vec::Vec<survivor::Other>,
+    /// Whether its data has been found to differ from that of a majority.
+    #[prost(bool, tag = "6")]
+    pub has_diverged: bool,
 }
 /// Nested message and enum types in `Survivor`.
 pub mod survivor {

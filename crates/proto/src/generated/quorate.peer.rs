@@ -45,7 +45,7 @@ pub struct Vote {
     pub committed: bool,
 }
 /// A vote as stored in the write-ahead log.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredVote {
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -62,6 +62,16 @@ pub struct StoredVote {
     /// Whether another member has told this one that it was removed.
     #[prost(bool, tag = "6")]
     pub was_removed: bool,
+    #[prost(message, repeated, tag = "7")]
+    pub acknowledged: ::prost::alloc::vec::Vec<Acknowledged>,
+}
+/// A committed entry that a member has had on its disk. See crates/raft/src/peers/formation/copied_disk.rs.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Acknowledged {
+    #[prost(fixed64, tag = "1")]
+    pub member: u64,
+    #[prost(message, optional, tag = "2")]
+    pub entry: ::core::option::Option<LogId>,
 }
 /// A log entry, both on the network and in the write-ahead log. Without a body, it is blank.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -148,6 +158,9 @@ pub struct AppendRequest {
     /// `committed` until it has committed an entry itself.
     #[prost(message, optional, tag = "8")]
     pub known_committed: ::core::option::Option<LogId>,
+    /// Only in heartbeats.
+    #[prost(message, repeated, tag = "9")]
+    pub acknowledged: ::prost::alloc::vec::Vec<Acknowledged>,
 }
 /// Which leaders have written the sender's log. See crates/raft/src/log/lineage.rs.
 #[derive(Clone, PartialEq, ::prost::Message)]

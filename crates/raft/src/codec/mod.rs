@@ -224,6 +224,17 @@ pub fn decode_stored_membership(bytes: Bytes) -> Result<StoredMembership, CodecE
     stored_membership_from_pb(pb::StoredMembership::decode(bytes)?)
 }
 
+/// Encodes the last committed entry that each member has had.
+pub(crate) fn acknowledged_to_pb(entries: &BTreeMap<u64, LogId>) -> Vec<pb::Acknowledged> {
+    let to_pb = |(&member, entry)| pb::Acknowledged { member, entry: Some(log_id_to_pb(entry)) };
+    entries.iter().map(to_pb).collect()
+}
+
+/// The inverse of [`acknowledged_to_pb`].
+pub(crate) fn acknowledged_from_pb(entries: Vec<pb::Acknowledged>) -> BTreeMap<u64, LogId> {
+    entries.into_iter().filter_map(|it| Some((it.member, log_id_from_pb(it.entry?)))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

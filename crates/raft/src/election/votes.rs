@@ -26,6 +26,9 @@ use crate::types::TypeConfig;
 /// How often a restarted member checks whether its log has reached the minimum log id.
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 
+/// How long a sole voter on a copied disk waits for a leader of the original cluster; see `peers/formation/copied_disk.rs`.
+const ORIGINAL_ELECTION_TIMEOUTS: u32 = 5;
+
 /// Counts the time in which a starting member has heard from no leader towards its first election timeout. The rejoin
 /// check alone takes a whole timeout if a member is absent.
 ///
@@ -118,6 +121,11 @@ impl Elections {
         }
         if self.delays_campaign {
             tokio::time::sleep(self.engine.election_timeout() / 2).await;
+            if self.engine.peers.copied_disk().is_detected() {
+                // Clients could write here while the original cluster still elects its leader.
+                tokio::time::sleep(ORIGINAL_ELECTION_TIMEOUTS * self.engine.election_timeout())
+                    .await;
+            }
             // A member that is kept out leaves its data as it is.
             while self.engine.peers.exclusion().is_some() {
                 tokio::time::sleep(self.engine.election_timeout() / 4).await;

@@ -5,7 +5,7 @@
 //! their payloads are shared, not copied. Entries that are not durable are always kept, because they exist nowhere
 //! else.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use openraft::EntryPayload;
@@ -27,6 +27,8 @@ const ENTRY_BYTES: usize = 128;
 /// The cached part of the log.
 pub(super) struct LogCache {
     pub(super) vote: Option<Vote>,
+    /// The last vote that this process has written. Unlike `vote`, it may not be durable yet.
+    pub(super) written_vote: Option<Vote>,
     /// Whether the lease of the leader with `vote` has expired before openraft started.
     pub(super) has_lease_expired: bool,
     /// See `crates/raft/src/recovery/rejoin.rs`.
@@ -35,6 +37,10 @@ pub(super) struct LogCache {
     pub(super) had_force_flag: bool,
     /// See `crates/raft/src/peers/removed_members.rs`.
     pub(super) was_removed: bool,
+    /// The last committed entry that each member is known to have had on its disk.
+    pub(super) acknowledged: BTreeMap<u64, LogId>,
+    /// Whether `acknowledged` has changed since the vote was last written.
+    pub(super) is_acknowledged_unsaved: bool,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     /// The last entry, or `purged` if no entry is retained.
@@ -56,10 +62,13 @@ impl LogCache {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             vote: None,
+            written_vote: None,
             has_lease_expired: false,
             min_log_id: None,
             had_force_flag: false,
             was_removed: false,
+            acknowledged: BTreeMap::new(),
+            is_acknowledged_unsaved: false,
             committed: None,
             purged: None,
             last: None,

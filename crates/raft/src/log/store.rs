@@ -3,8 +3,10 @@
 //! openraft's core calls the store inline, so only two operations wait for a flush: saving a new vote, and truncating
 //! the log. A truncation must be durable, or a crash could restore entries below a snapshot that was installed in the
 //! meantime. `append` adds entries to the cache and to the queue of the log's writer thread, which later calls
-//! `IOFlushed`. `append` waits only while that queue is full. Reads are in `read`.
+//! `IOFlushed`. `append` waits only while that queue is full. Reads are in `read`, and what the other
+//! members have on their disks is in `acknowledged`.
 
+mod acknowledged;
 mod read;
 
 use std::io;
@@ -225,16 +227,18 @@ impl LogStore {
         self.raise_min_log_id(marker(vote.leader_id.term.next().next())).await
     }
 
-    /// Durably records that this member was removed, unless it has never voted. A failure is only logged.
-    pub async fn mark_removed(&self) {
-        let Some(vote) = self.saved_vote().filter(|_| !self.was_removed()) else { return };
-        self.inner.cache.lock().was_removed = true;
+    /// Durably records whether this member was removed, unless it has never voted. A failure is only logged.
+    pub async fn set_removed(&self, is_removed: bool) {
+        let Some(vote) = self.saved_vote().filter(|_| self.was_removed() != is_removed) else {
+            return;
+        };
+        self.inner.cache.lock().was_removed = is_removed;
         if let Err(error) = self.write_vote(&vote).await {
-            tracing::warn!(%error, "cannot record that this member was removed");
+            tracing::warn!(%error, "cannot record whether this member was removed");
         }
     }
 
-    /// Whether [`LogStore::mark_removed`] has been called, and the cluster has not been forced to continue here since.
+    /// See [`LogStore::set_removed`]. Forcing the cluster to continue here clears it.
     pub(crate) fn was_removed(&self) -> bool {
         self.inner.cache.lock().was_removed
     }
@@ -284,7 +288,7 @@ impl LogStore {
         if let Some(hook) = self.inner.vote_hook.get() {
             hook(vote);
         }
-        let payload = encode_vote(vote, &self.inner.cache.lock());
+        let payload = encode_vote(vote, &mut self.inner.cache.lock());
         fail::fail_point!("vote_before_flush");
         self.write_now(Op::vote(payload)).await?;
         fail::fail_point!("vote_after_flush");
@@ -407,7 +411,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if vote.committed && self.saved_vote() == Some(Vote { committed: false, ..*vote }) {
             // The vote is durable already, and forgetting that it has won would break no promise. Waiting for a slow
             // disk would delay the first heartbeats until the next election.
-            let payload = encode_vote(vote, &self.inner.cache.lock());
+            let payload = encode_vote(vote, &mut self.inner.cache.lock());
             self.submit(vec![Op::vote(payload)], drop);
         } else {
             self.write_vote(vote).await?;
@@ -523,11 +527,13 @@ fn replay(cache: &mut LogCache, record: Record<'_>) -> Result<(), WalError> {
                 min_log_id,
                 had_force_flag,
                 was_removed,
+                acknowledged,
             } = stored.map_err(malformed("vote"))?;
             cache.vote = Some(codec::vote_from_pb(pb::Vote { term, candidate, committed }));
             cache.min_log_id = min_log_id.map(codec::log_id_from_pb);
             cache.had_force_flag = had_force_flag;
             cache.was_removed = was_removed;
+            cache.acknowledged = codec::acknowledged_from_pb(acknowledged);
         }
         Kind::Truncate => {
             cache.truncate(record.index);
@@ -555,13 +561,24 @@ fn decode(index: u64, bytes: Bytes) -> Result<Entry, WalError> {
 }
 
 /// Encodes a vote with a length prefix. Without the prefix, a default message would encode to zero bytes.
-fn encode_vote(vote: &Vote, cache: &LogCache) -> Bytes {
+fn encode_vote(vote: &Vote, cache: &mut LogCache) -> Bytes {
+    cache.written_vote = Some(*vote);
+    cache.is_acknowledged_unsaved = false;
+    let acknowledged = codec::acknowledged_to_pb(&cache.acknowledged);
     let LogCache { min_log_id, had_force_flag, was_removed, .. } = *cache;
     let pb::Vote { term, candidate, committed } = codec::vote_to_pb(vote);
     let min_log_id = min_log_id.as_ref().map(codec::log_id_to_pb);
-    pb::StoredVote { term, candidate, committed, min_log_id, had_force_flag, was_removed }
-        .encode_length_delimited_to_vec()
-        .into()
+    pb::StoredVote {
+        term,
+        candidate,
+        committed,
+        min_log_id,
+        had_force_flag,
+        was_removed,
+        acknowledged,
+    }
+    .encode_length_delimited_to_vec()
+    .into()
 }
 
 fn encode_log_id(log_id: &LogId) -> Bytes {

@@ -73,6 +73,7 @@ impl Membership {
             last_index: log.last_index().unwrap_or(0),
             committed_index: self.committed_index(),
             others: others.collect(),
+            has_diverged: self.engine.replica.comparison.has_diverged(),
         })
     }
 

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::{NO_ACKNOWLEDGEMENT, NetworkClient, client_on, is_refusal, transfer_time};
 use crate::codec;
-use crate::peers::{PeerChannel, Traffic, incarnation_in, wire};
+use crate::peers::{CONFLICTING_HISTORY, PeerChannel, Traffic, incarnation_in, wire};
 use crate::types::TypeConfig;
 
 /// The maximum number of unacknowledged appends per follower. Further appends are queued in openraft. An entry
@@ -131,7 +131,12 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
                     self.peers.health().read_report(self.target, response.metadata());
                     response.into_inner()
                 }
-                Ok(Err(status)) => return Err(self.stream_failed(&in_flight, &status)),
+                Ok(Err(status)) => {
+                    if status.metadata().contains_key(CONFLICTING_HISTORY) {
+                        self.comparison.record_contradiction(self.target);
+                    }
+                    return Err(self.stream_failed(&in_flight, &status));
+                }
                 Err(_) => return Err(self.delivery_failed(&no_acknowledgement())),
             };
             let responses = AppendResponses {
@@ -157,6 +162,7 @@ impl NetStreamAppend<TypeConfig> for NetworkClient {
 /// What only the first request of a stream says.
 struct Opening {
     comparison: Option<pb::Comparison>,
+    acknowledged: Vec<pb::Acknowledged>,
     lineage: pb::Lineage,
     known_committed: Option<pb::LogId>,
     is_unconfirmed: bool,
@@ -164,9 +170,10 @@ struct Opening {
 
 impl Opening {
     fn add_to(self, request: AppendRequest) -> AppendRequest {
-        let Opening { comparison, lineage, known_committed, is_unconfirmed } = self;
+        let Opening { comparison, acknowledged, lineage, known_committed, is_unconfirmed } = self;
         AppendRequest {
             comparison,
+            acknowledged,
             lineage: Some(lineage),
             known_committed,
             is_unconfirmed,
@@ -185,6 +192,7 @@ impl NetworkClient {
         let lineage = (!is_known).then(|| wire::lineage_to_pb(&self.log.claim().lineage));
         Opening {
             comparison: is_heartbeat.then(|| self.comparison.request_for(self.target)).flatten(),
+            acknowledged: if is_heartbeat { self.log.acknowledged() } else { Vec::new() },
             lineage: lineage.unwrap_or_default(),
             known_committed,
             is_unconfirmed: self.peers.stale_disk().is_suspect_beside(&self.log, self.target),

@@ -171,6 +171,8 @@ fn spawn_tasks(
     tasks::spawn("enable-elections", Arc::clone(elections).enable_elections());
     tasks::spawn("stale-disk", Arc::clone(recovery).stop_on_stale_disk());
     tasks::spawn("removal", Arc::clone(recovery).record_removal());
+    tasks::spawn("acknowledged", Arc::clone(recovery).track_acknowledged());
+    tasks::spawn("copied-disk", Arc::clone(recovery).yield_to_original());
     tasks::spawn("log-regressions", Arc::clone(recovery).handle_log_regressions(conflicts));
     tasks::spawn("feature-level", LevelRaiser { node: Arc::clone(node) }.run());
     tasks::spawn("membership", Arc::clone(membership).maintain());

@@ -12,7 +12,7 @@
 //! - `wire`: converts openraft's messages and validates incoming ones. `confirmations`: the streams for read rounds.
 //! - `version`: feature levels and the cluster incarnation. `removed_members`: refuses removed members. `stale_disk`:
 //!   detects a restored disk. `reachability`: which members cannot be reached. `distance`: how far away they are.
-//! - `formation`: members of a cluster that was formed at the same addresses at another time.
+//! - `formation`: members of a cluster that was formed at the same addresses at another time, or copied.
 //! - `health/`: the health reports of members. `bootstrap_plan`: what they report about the start of the cluster.
 
 pub(super) mod bootstrap_plan;
@@ -60,6 +60,7 @@ pub use connection::{
     Connector, PeerConnection, PeerError, TcpConnector, Transport, TransportError,
 };
 use distance::Distances;
+use formation::copied_disk::CopiedDisk;
 pub(crate) use formation::is_refusal_by_incarnation;
 use formation::{ForeignLeaders, ForeignVoters, Formation};
 pub(crate) use forwarding::Forwarder;
@@ -102,6 +103,7 @@ pub struct Peers {
     health: HealthExchange,
     distances: Distances,
     stale_disk: StaleDisk,
+    copied_disk: CopiedDisk,
     connector: Arc<dyn Connector>,
     metrics: Arc<Metrics>,
     peer_metrics: RwLock<BTreeMap<u64, Arc<PeerMetrics>>>,
@@ -136,6 +138,7 @@ impl Peers {
             health: HealthExchange::default(),
             distances: Distances::default(),
             stale_disk: StaleDisk::new(member_id),
+            copied_disk: CopiedDisk::new(),
             connector,
             metrics,
             peer_metrics: RwLock::default(),
@@ -190,6 +193,11 @@ impl Peers {
     /// Detects whether this member's disk is older than its cluster.
     pub fn stale_disk(&self) -> &StaleDisk {
         &self.stale_disk
+    }
+
+    /// Detects whether this member's disk is from a copy of its cluster.
+    pub fn copied_disk(&self) -> &CopiedDisk {
+        &self.copied_disk
     }
 
     /// The cluster's id.
@@ -434,6 +442,7 @@ impl Peers {
         metadata.insert(FROM, hex(self.member_id));
         metadata.insert(TO, hex(target));
         self.version.write_metadata(metadata);
+        self.copied_disk.write_metadata(target, metadata);
     }
 
     /// Logs that `member` has committed another entry at `index` than this member, and returns the message.
@@ -494,8 +503,7 @@ impl Peers {
         // started with `--force-new-cluster`, and each has removed the other.
         let knows_target = to == self.member_id || self.removed_members.contains(to);
         if knows_target && self.removed_members.contains(from) {
-            let has_data = incarnation_in(metadata) != 0;
-            return Err(self.removed_members.refusal(from, has_data, &self.version));
+            return Err(self.refuse_removed(from, to, metadata));
         }
         if to != self.member_id || from == self.member_id {
             let text = format!("this is member {:x}, not {to:x}", self.member_id);
@@ -703,9 +711,12 @@ mod tests {
         let (receiver, network) = peers(&[]);
         receiver.version.set_cluster_version(version(7));
         receiver.removed_members.set(&[3, 4]);
-        receiver.removed_members.confirm();
         let identity = Identity { cluster_id: ClusterId(1), member_id: MemberId(3) };
         let caller = Peers::new(level::LATEST, identity, network, Arc::default());
+        caller.version.set_cluster_version(version(7));
+        let unconfirmed = receiver.check(caller.request(2, ()).metadata()).unwrap_err();
+        assert!(!RemovedMembers::is_refusal(&unconfirmed), "{unconfirmed}");
+        receiver.removed_members.confirm();
         for (incarnation, to, is_told) in [(7, 2, true), (7, 4, true), (8, 2, false), (7, 9, false)]
         {
             caller.version.set_cluster_version(version(incarnation));

@@ -7,7 +7,8 @@
 //!
 //! This member's volume may be from a copy of the cluster, which has removed members that the real one still has. So
 //! it tells a removed member to stop only after it has itself been leader or follower since it started. It reports a
-//! forced removal at once, because the removed members may be a majority of their own.
+//! forced removal at once, because the removed members may be a majority of their own. `formation/removal.rs` decides
+//! that, and detects a copy that is its own leader.
 //!
 //! A member that was told records that in its log. Otherwise such a majority would serve again after a restart, while
 //! the others are away.
@@ -78,15 +79,18 @@ impl RemovedMembers {
         self.removed.read().contains(&member)
     }
 
-    /// The response to the removed `member`. It makes that member stop, unless that `has_data`, and this member's own
-    /// data is in doubt.
-    pub(super) fn refusal(&self, member: u64, has_data: bool, version: &PeerVersion) -> Status {
-        if has_data && !self.is_confirmed.load(Relaxed) && !self.settled.read().contains(&member) {
-            return Status::failed_precondition(format!(
-                "member {:x} has had no leader since it started, and its data does not list the caller",
-                self.member_id
-            ));
-        }
+    /// Whether [`RemovedMembers::confirm`] has been called.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Relaxed)
+    }
+
+    /// Whether `member` is among [`State::settled_removals`].
+    pub(super) fn is_settled(&self, member: u64) -> bool {
+        self.settled.read().contains(&member)
+    }
+
+    /// The response that makes a removed member stop.
+    pub(super) fn refusal(version: &PeerVersion) -> Status {
         let text = "the member has been permanently removed from the cluster";
         let mut status = Status::new(Code::FailedPrecondition, text);
         status.metadata_mut().insert(REMOVED, MetadataValue::from_static("1"));
@@ -138,9 +142,7 @@ mod tests {
         assert!(!receiver.contains(2));
         receiver.set(&[7, 2]);
         assert!(receiver.contains(2) && !receiver.contains(3));
-        assert!(!RemovedMembers::is_refusal(&receiver.refusal(2, true, &version)));
-        receiver.confirm();
-        let refusal = receiver.refusal(2, true, &version).into_http::<tonic::body::Body>();
+        let refusal = RemovedMembers::refusal(&version).into_http::<tonic::body::Body>();
         assert!(caller.wait_removed().now_or_never().is_none());
         caller.check_response(&HeaderMap::new(), &version);
         assert!(caller.wait_removed().now_or_never().is_none());

@@ -3,8 +3,10 @@
 //! - `rejoin`: a restarted member finds out which entries it must have before it may vote
 //! - `regression`: the leader finds out that a running follower has lost entries
 //! - `past_entry`: serves a snapshot to members that crash in an entry, and purges that entry
+//! - `copies`: keeps the evidence against disks from a copy of the cluster
 //! - `tail`: the commands that a starting member has yet to replay
 
+mod copies;
 mod past_entry;
 pub(super) mod regression;
 pub(super) mod rejoin;

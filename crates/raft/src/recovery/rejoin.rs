@@ -266,7 +266,7 @@ impl Recovery {
     /// Records in the log that this member was removed, once it learns so.
     pub(crate) async fn record_removal(self: Arc<Self>) {
         self.engine.peers.removed_members().wait_removed().await;
-        self.engine.replica.log.mark_removed().await;
+        self.engine.replica.log.set_removed(true).await;
     }
 
     /// Exits the process once another member has proved that this disk is older than the cluster.

@@ -165,6 +165,7 @@ impl AppendRequests {
             message = self.receive().await?;
         }
         let comparison = message.comparison.take();
+        let acknowledged = std::mem::take(&mut message.acknowledged);
         self.is_confirmed &= !message.is_unconfirmed;
         let mut request = match self.check(message) {
             Ok(request) => request,
@@ -177,6 +178,9 @@ impl AppendRequests {
         // Ignore an outdated leader, whose idea of a majority may be outdated, too.
         if let Some(comparison) = comparison.filter(|_| log.saved_vote() <= Some(request.vote)) {
             *self.sample.lock() = self.follower.engine.replica.comparison.answer(comparison);
+        }
+        if !acknowledged.is_empty() {
+            log.record_acknowledged(acknowledged);
         }
         self.has_committed = self.has_committed || log.is_committed_at_leader(&request);
         if self.has_committed {

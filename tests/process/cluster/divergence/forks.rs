@@ -10,17 +10,18 @@ use quorate_tasks::clock;
 use rustix::process::Signal;
 use support::client::{channel, get, kv, metric, put};
 use support::cluster::Cluster;
-use support::ctl::try_ctl;
+use support::ctl::{ctl, try_ctl};
 use support::number;
 use support::purge::write_until_purged;
-use support::server::{FORKED, Server, program_under_test};
+use support::server::{FORKED, MemberAddresses, Server, program_under_test};
 use support::wait::until_true;
 
 use super::recovery::{SELF_REPAIR, until_repaired};
 use super::taken_out::{assert_serves_nothing, assert_taken_out_in_time};
 use super::volumes::{self, Side};
 use super::{
-    TIMEOUT, assert_others_serve, id, kill_all, restart_adding, until_applied, until_latest_level,
+    TIMEOUT, assert_others_serve, id, kill_all, restart_adding, status_of, until_applied,
+    until_latest_level, until_taken_out,
 };
 
 /// The member that gets the drill's volume, unless a test says otherwise.
@@ -46,6 +47,14 @@ const QUIET: Course = Course { elections: 0, writes: 20, purges: false };
 /// The side that is ahead.
 const BUSY: Course = Course { elections: 5, writes: 150, purges: false };
 
+/// Where a copied volume continues alone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Address {
+    /// As in a network of its own, with the same names.
+    Original,
+    Staging,
+}
+
 /// A cluster in which each member has a volume of each side.
 struct Drill {
     cluster: Cluster,
@@ -56,17 +65,37 @@ struct Drill {
 impl Drill {
     /// Starts a cluster of three members, and runs both sides. Afterwards, all members are stopped.
     async fn new(real: Course, drill: Course) -> Drill {
-        let mut cluster = Cluster::start(&program_under_test(), 3);
-        cluster.expect_difference();
-        for member in &cluster.members {
-            until_latest_level(member).await;
-        }
-        write(&cluster.members[0], "old", 1).await;
-        kill_all(&mut cluster).await;
-        cluster.members.iter().for_each(|member| volumes::save(member, Side::Real));
+        let mut cluster = copied_cluster().await;
         run_side(&mut cluster, Side::Drill, drill).await;
         run_side(&mut cluster, Side::Real, real).await;
         Drill { cluster, real_writes: real.writes }
+    }
+
+    /// Like [`Drill::new`], but the drill is the member [`WRONG`] alone, which removes the others at `address`. The real
+    /// side has not run since the copy.
+    async fn alone_at(address: Address) -> Drill {
+        let cluster = copied_cluster().await;
+        let mut launch = cluster.members[WRONG].launched().clone();
+        launch.extra.push("--force-new-cluster".to_owned());
+        if address == Address::Staging {
+            launch.addresses = MemberAddresses::free(&launch.addresses.name);
+            launch.all = vec![launch.addresses.clone()];
+        }
+        let mut clone = Server::launch(launch);
+        clone.until_ready().await;
+        write(&clone, "Drill", 3).await;
+        clone.kill().await;
+        volumes::save(&clone, Side::Drill);
+        Drill { cluster, real_writes: QUIET.writes }
+    }
+
+    /// Runs the real side without the member [`WRONG`], which so acknowledges nothing after the copy. Leaves it running.
+    async fn write_without_original(&mut self) {
+        (0..WRONG).for_each(|at| self.start(at, Side::Real));
+        for member in &mut self.cluster.members[..WRONG] {
+            member.until_ready().await;
+        }
+        write(&self.cluster.members[0], "Real", self.real_writes).await;
     }
 
     fn start(&mut self, at: usize, side: Side) {
@@ -101,6 +130,29 @@ impl Drill {
     }
 }
 
+/// A stopped cluster of three members, whose volumes are kept as the real ones.
+async fn copied_cluster() -> Cluster {
+    let mut cluster = Cluster::start(&program_under_test(), 3);
+    cluster.expect_difference();
+    for member in &cluster.members {
+        until_latest_level(member).await;
+    }
+    write(&cluster.members[0], "old", 1).await;
+    until_applied(&cluster).await;
+    kill_all(&mut cluster).await;
+    cluster.members.iter().for_each(|member| volumes::save(member, Side::Real));
+    cluster
+}
+
+/// Waits until each member has saved that all members have its last entry. They must log at the level `debug`.
+async fn until_acknowledged(cluster: &Cluster) {
+    for member in &cluster.members {
+        let index = status_of(member).await.raft_index;
+        let saved = format!(r#"saved which entries all members have","index":{index}"#);
+        member.until_line(&saved, TIMEOUT).await;
+    }
+}
+
 /// Starts all members with their real volumes, and with `flags` in place of their earlier ones.
 async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
     cluster.members.iter_mut().for_each(|member| volumes::start(member, Side::Real, flags));
@@ -112,7 +164,7 @@ async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
 /// Runs `course` on the real volumes of the stopped `cluster`, and keeps the result as the volumes of `side`.
 async fn run_side(cluster: &mut Cluster, side: Side, course: Course) {
     let short_log = ["--snapshot-count=100", "--snapshot-catchup-entries=10"];
-    start_all(cluster, if course.purges { &short_log } else { &[] }).await;
+    start_all(cluster, if course.purges { &short_log } else { &["--log-level=debug"] }).await;
     for _ in 0..course.elections {
         cluster.make_leader((cluster.leader().await + 1) % 3).await;
     }
@@ -129,6 +181,9 @@ async fn run_side(cluster: &mut Cluster, side: Side, course: Course) {
     until_applied(cluster).await;
     write(leader, "last", 1).await;
     until_applied(cluster).await;
+    if !course.purges {
+        until_acknowledged(cluster).await;
+    }
     kill_all(cluster).await;
     cluster.members.iter().for_each(|member| volumes::save(member, side));
 }
@@ -274,8 +329,93 @@ async fn volume_that_has_removed_a_member_does_not_stop_it() {
     drill.cluster.members[WRONG].restart();
     drill.cluster.members[WRONG].until_line(NO_LEADER, TIMEOUT).await;
     (0..WRONG).for_each(|at| drill.start(at, Side::Real));
-    for at in 0..WRONG {
-        drill.cluster.members[at].until_ready().await;
-        drill.assert_has_real_data(at).await;
+    for member in &mut drill.cluster.members[..WRONG] {
+        member.until_ready().await;
+    }
+    // Regression: the volume refused this leader, and stayed without one instead of reporting that it had diverged.
+    drill.cluster.make_leader(0).await;
+    until_taken_out(&drill.cluster.members[WRONG]).await;
+    drill.assert_is_outvoted(WRONG).await;
+}
+
+/// Regression: the clone told the real members that they were removed, and served in their place.
+#[tokio::test]
+#[ignore = "slow"]
+async fn volume_that_has_continued_alone_stops_no_member() {
+    let mut drill = Drill::alone_at(Address::Original).await;
+    run_side(&mut drill.cluster, Side::Real, QUIET).await;
+    for leader in [0, WRONG] {
+        start_all(&mut drill.cluster, &[]).await;
+        drill.cluster.make_leader(leader).await;
+        drill.swap(WRONG).await;
+        drill.assert_is_outvoted(WRONG).await;
+        kill_all(&mut drill.cluster).await;
+    }
+
+    // Across a restart of all. The clone starts beside one real member, which has no majority.
+    drill.start(0, Side::Real);
+    drill.cluster.members[0].until_line(NO_LEADER, TIMEOUT).await;
+    drill.start(WRONG, Side::Drill);
+    drill.cluster.members[WRONG].until_line(FORKED, TIMEOUT).await;
+    drill.start(1, Side::Real);
+    until_taken_out(&drill.cluster.members[WRONG]).await;
+    drill.assert_is_outvoted(WRONG).await;
+    assert_eq!(drill.cluster.members[WRONG].line("ready to serve"), None);
+    kill_all(&mut drill.cluster).await;
+
+    // The clone serves already when the real members start.
+    volumes::start(&mut drill.cluster.members[WRONG], Side::Drill, &[SELF_REPAIR]);
+    drill.cluster.members[WRONG].until_ready().await;
+    (0..WRONG).for_each(|at| drill.start(at, Side::Real));
+    until_repaired(&drill.cluster).await;
+    drill.assert_has_real_data(WRONG).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn volume_that_has_continued_alone_elsewhere_stops_no_member() {
+    let mut drill = Drill::alone_at(Address::Staging).await;
+    drill.write_without_original().await;
+    drill.start(WRONG, Side::Drill);
+    until_taken_out(&drill.cluster.members[WRONG]).await;
+    drill.assert_is_outvoted(WRONG).await;
+
+    // The operator can still choose its data.
+    for member in &mut drill.cluster.members[..WRONG] {
+        member.kill().await;
+    }
+    let chosen = &drill.cluster.members[WRONG];
+    let shown = ctl(chosen.endpoint(), "member continue-alone --yes");
+    assert!(
+        shown.contains("Warning: the data of") && shown.contains("now serves alone"),
+        "{shown}"
+    );
+    assert_eq!(count(chosen, "Drill").await, 3);
+}
+
+/// Nothing tells this clone from the survivor of a lost majority, which has served meanwhile behind a broken network.
+#[tokio::test]
+#[ignore = "slow"]
+async fn removal_that_may_be_real_holds_until_the_operator_revokes_it() {
+    let mut drill = Drill::alone_at(Address::Original).await;
+    drill.write_without_original().await;
+    drill.start(WRONG, Side::Drill);
+    for member in &mut drill.cluster.members[..WRONG] {
+        member.until_line("--quorate-serve-diverged", TIMEOUT).await;
+        assert!(member.until_exit(TIMEOUT).await.success());
+    }
+    drill.cluster.members[WRONG].until_ready().await;
+    assert_eq!(count(&drill.cluster.members[WRONG], "Drill").await, 3);
+
+    drill.cluster.members[WRONG].kill().await;
+    for flags in [&["--quorate-serve-diverged"][..], &[]] {
+        drill.cluster.members[..WRONG].iter_mut().for_each(|member| member.restart_with(flags));
+        for at in 0..WRONG {
+            drill.cluster.members[at].until_ready().await;
+            drill.assert_has_real_data(at).await;
+        }
+        for member in &mut drill.cluster.members[..WRONG] {
+            member.kill().await;
+        }
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(
     until_running(&contact, flags.command_timeout).await?;
     let mut response = call(&contact, patience, question.clone()).await?;
     let survivor = response.survivor.take().unwrap_or_default();
-    let has_changed = !survivor.others.is_empty();
+    let has_changed = survivor.has_diverged || !survivor.others.is_empty();
     if has_changed {
         match is_json {
             true => show(&survivor, &mut io::stderr())?,
@@ -167,9 +167,17 @@ fn explain_silence(error: Error) -> Error {
 /// Prints what the member would keep and give up.
 fn show(survivor: &Survivor, out: &mut dyn Write) -> io::Result<()> {
     let name = survivor.name.escape_debug().to_string();
+    if survivor.has_diverged {
+        writeln!(
+            out,
+            "Warning: the data of {name} differs from that of the majority, and may be from a clone of the cluster. \
+             Continue only if you know that it is the right data."
+        )?;
+    }
+    let removes = if survivor.others.is_empty() { "." } else { ", and removes:" };
     writeln!(
         out,
-        "{name} has no leader. It keeps its writes up to log index {}, and removes:",
+        "{name} has no leader. It keeps its writes up to log index {}{removes}",
         survivor.last_index
     )?;
     for other in &survivor.others {

@@ -7,10 +7,12 @@
 //! - It is a sole voter, and the other side's leader has a majority and calls it as a member ([`ForeignLeaders`]).
 //!
 //! This file collects the evidence, `address` leaves out calls that were meant for another machine, and `exclusion` draws
-//! the conclusion.
+//! the conclusion. `copied_disk` and `removal` do the same for a copy of this formation that has removed the caller.
 
 mod address;
+pub(super) mod copied_disk;
 mod exclusion;
+mod removal;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -200,9 +200,14 @@ impl Comparison {
         self.inner.lock().tally.as_ref().map(Tally::dissenters).unwrap_or_default()
     }
 
+    /// Whether this member differs from a majority of the voters.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.divergence.borrow().is_some()
+    }
+
     /// Whether this member has diverged, and must not serve.
     pub(crate) fn is_taken_out(&self) -> bool {
-        !self.serves_diverged && self.divergence.borrow().is_some()
+        !self.serves_diverged && self.has_diverged()
     }
 
     /// Completes once [`Comparison::is_taken_out`] is true.
