@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use super::record::Version;
+use super::reporter::differ;
 
 /// The state that both share. It holds only the latest of each kind, so the program never waits for the cluster.
 #[derive(Clone, Debug, Default)]
@@ -13,10 +14,12 @@ pub(super) struct Demand {
     pub(super) attempt: Option<Attempt>,
     /// The last outcome since the last attempt began.
     pub(super) outcome: Option<Outcome>,
-    last_serial: u64,
+    /// Whether the program has ended its part.
+    pub(super) is_closed: bool,
+    pub(super) last_serial: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) serial: u64,
     pub(super) version: Version,
@@ -38,6 +41,12 @@ pub(super) struct Outcome {
     pub(super) is_retrying: bool,
     /// The incarnation of the cluster, if it was known. After a restore, the version means other settings.
     pub(super) incarnation: Option<u64>,
+}
+
+impl Outcome {
+    pub(super) fn is_of_other_incarnation(&self, current: Option<u64>) -> bool {
+        differ(self.incarnation, current)
+    }
 }
 
 impl Demand {

@@ -38,19 +38,21 @@
 //! - `record`, `reporter` and `report`: the format of reports, their writer, and their reader
 //! - `turn`: the format of the keys of turns
 //! - `turns`: the program's side of turns, and `demand`: what it asks of the background task
-//! - `participant`: that task, which takes, keeps and ends a turn
-//! - `queue`: who gets the next turn
+//! - `plan`: the decisions of that task, and `board`: what they depend on
+//! - `participant`: the task itself, and `transaction`: its calls
 //! - `proven`: the settings with which a machine can start
 //! - `overrule`: what operators can do
 
+mod board;
 mod demand;
 mod overrule;
 mod participant;
+mod plan;
 mod proven;
-mod queue;
 mod record;
 mod report;
 pub(crate) mod reporter;
+mod transaction;
 mod turn;
 mod turns;
 

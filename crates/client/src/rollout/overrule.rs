@@ -2,10 +2,11 @@
 
 use super::record::Keys;
 use super::report::Report;
+use super::transaction::free;
 use super::turn::{SharedKeys, all_held, encode_version};
 use crate::client::Client;
 use crate::error::Error;
-use crate::txn::{Compare, Op};
+use crate::txn::Op;
 
 impl Client {
     /// Frees the turn of a reporter that will never succeed, so that the rollout continues without it.
@@ -22,9 +23,7 @@ impl Client {
                 false => self.txn().then(Op::delete(&keys.record)).then(Op::delete(&keys.given_up)),
             };
             for held in all_held(&turns).iter().filter(|held| held.name == report.name) {
-                // Its slot may be another's by now.
-                txn = txn.when(Compare::mod_revision(&held.key).equals(held.mod_revision));
-                txn = txn.then(Op::delete(&held.key)).then(Op::delete(held.alive_key()));
+                txn = free(txn, held);
             }
             if txn.commit().await?.succeeded {
                 return Ok(());

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::etcdserverpb::request_op::Request;
 use tokio::time::sleep;
 
 use super::record::Version;
@@ -104,30 +103,14 @@ async fn oldest_revision(
 pub(super) async fn record(
     own: &Identity,
     version: Version,
+    stored: Option<&KeyValue>,
     history: Option<u64>,
 ) -> Result<bool, Error> {
     let Identity { client, prefix, .. } = own;
     let keys = SharedKeys::of(prefix);
-    let any_below = |prefix: &[u8]| {
-        let (key, range_end) = prefix_range(prefix);
-        Op::from(Request::RequestRange(RangeRequest {
-            key,
-            range_end,
-            limit: 1,
-            ..RangeRequest::default()
-        }))
-    };
-    let read = client.txn().then(Op::get(keys.proven()));
-    let read = read.then(any_below(&keys.turns())).then(any_below(&keys.queue())).commit().await?;
-    let stored = read.kvs().find(|kv| kv.key == keys.proven());
     let proven = stored.and_then(decode_version);
-    if differ(history, incarnation(client))
-        || proven.is_some_and(|proven| proven.is_same_as(version))
-    {
+    if differ(history, incarnation(client)) {
         return Ok(true);
-    }
-    if proven.is_some() && read.kvs().any(|kv| kv.key != keys.proven()) {
-        return Ok(false);
     }
     // The revision of the read is exact, whereas that of a version can precede a deletion.
     let exact = match find_version(client, prefix, version, 0).await? {

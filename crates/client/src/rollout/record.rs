@@ -12,7 +12,7 @@ pub(super) const ROOT: &[u8] = b"quorate-reports:";
 const ERROR_BYTES_MAX: usize = 1024;
 
 /// Identifies a state of the keys with a prefix.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Version {
     /// The revision of the last known change: at least the greatest `mod_revision` of the keys.
     pub revision: i64,

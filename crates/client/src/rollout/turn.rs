@@ -3,12 +3,10 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::RangeRequest;
 use serde_json::{Value, json};
 
 use super::record::{ROOT, Version, shortened};
 use crate::key_value::{KeyValue, bytes};
-use crate::range::prefix_range;
 
 const TURNS: &[u8] = b"turns/";
 const QUEUE: &[u8] = b"queue/";
@@ -142,27 +140,21 @@ fn split<'k>(key: &'k [u8], kind: &[u8]) -> Option<(&'k [u8], &'k [u8])> {
 }
 
 /// The shared keys of one prefix. They are those of a reporter with an empty name, which none can have.
-#[derive(Clone, Debug)]
-pub(super) struct SharedKeys(Vec<u8>);
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct SharedKeys(Bytes);
 
 impl SharedKeys {
     pub(super) fn of(prefix: &[u8]) -> SharedKeys {
-        SharedKeys([ROOT, prefix, b"#/"].concat())
+        SharedKeys([ROOT, prefix, b"#/"].concat().into())
     }
 
     fn key(&self, kind: &[u8], rest: &[u8]) -> Bytes {
-        [&self.0, kind, rest].concat().into()
+        [&self.0[..], kind, rest].concat().into()
     }
 
     /// The prefix of all turns.
     pub(super) fn turns(&self) -> Bytes {
         self.key(TURNS, b"")
-    }
-
-    /// Reads all turns.
-    pub(super) fn read_turns(&self) -> RangeRequest {
-        let (key, range_end) = prefix_range(&self.turns());
-        RangeRequest { key, range_end, ..RangeRequest::default() }
     }
 
     pub(super) fn slot(&self, number: usize) -> Bytes {
@@ -204,14 +196,6 @@ pub(super) fn decode_version(kv: &KeyValue) -> Option<Version> {
     Some(Version { revision: value["revision"].as_i64()?, keys: value["keys"].as_u64()? })
 }
 
-/// Whether the key `urgent` names `version`. Neither earlier nor later settings are urgent.
-pub(super) fn is_urgent(urgent: Option<&KeyValue>, version: Version) -> bool {
-    urgent.is_some_and(|kv| {
-        version.revision < kv.mod_revision
-            && decode_version(kv).is_some_and(|named| version.is_same_as(named))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_proto::mvccpb;
@@ -239,16 +223,5 @@ mod tests {
         assert_eq!((&slot.prefix[..], slot.is_extra()), (&b"/a#b/"[..], false));
         assert!(!slot.turn.is_blocking());
         assert!(extra.is_extra() && extra.turn.has_stopped() && extra.name == "~e");
-    }
-
-    #[test]
-    fn only_the_named_settings_are_urgent() {
-        let urgent = stored(Bytes::new(), &encode_version(Version { revision: 5, keys: 2 }), 0);
-        let is_urgent = |revision, keys| is_urgent(Some(&urgent), Version { revision, keys });
-        assert!(is_urgent(5, 2));
-        assert!(is_urgent(7, 2), "the last change was a deletion");
-        assert!(!is_urgent(4, 2), "an earlier change");
-        assert!(!is_urgent(10, 2), "a later change");
-        assert!(!is_urgent(5, 1), "a later deletion, which has left no revision");
     }
 }

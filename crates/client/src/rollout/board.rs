@@ -1,4 +1,4 @@
-//! Who gets the next turn.
+//! The shared keys as one participant sees them, and who gets the next turn.
 //!
 //! Safety comes from the slots alone: a turn is the key of a numbered slot, which a transaction creates only if it is
 //! absent. The queue keeps the cost linear. Each waiter watches one key ahead of it, and only the first watches the
@@ -8,30 +8,45 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::RangeRequest;
-use quorate_proto::etcdserverpb::range_request::SortOrder;
-use quorate_proto::etcdserverpb::request_op::Request;
 
-use super::turn::{Held, SharedKeys, Turn, all_held};
-use crate::error::Error;
-use crate::key_value::KeyValue;
-use crate::txn::{Op, OpResult, Txn};
+use super::record::Version;
+use super::turn::{Held, SharedKeys, Turn};
 
 /// A waiter first wakes when this fraction of the slots would suffice for those ahead of it. If each woke only after
 /// its predecessor, a rollout would take at least one commit after another for each machine.
 const EARLY_WAKE_DIVISOR: usize = 4;
 
-/// What a waiter knows, as of one revision.
-pub(super) struct Situation {
+/// What a participant has read, as of one revision.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Board {
     pub(super) revision: i64,
-    /// Whether its own place still exists.
-    pub(super) has_place: bool,
-    pub(super) urgent: Option<KeyValue>,
-    /// The places ahead of it, the nearest first, but no more than there are slots.
-    ahead: Vec<Bytes>,
-    /// All turns, or enough of them to show that none is free.
-    turns: Vec<Held>,
-    max_parallel: usize,
+    /// All slots, its own extra turn, and enough other extra turns to show that no turn is free.
+    pub(super) turns: Vec<Held>,
+    /// Whether the queue has any place.
+    pub(super) has_waiters: bool,
+    /// The lease of its own place; `None` if that does not exist.
+    pub(super) place_lease: Option<i64>,
+    /// The places ahead of its own, the nearest first, but no more than there are slots.
+    pub(super) ahead: Vec<Bytes>,
+    pub(super) is_given_up: bool,
+    pub(super) proven: Option<Version>,
+    pub(super) urgent: Option<Urgent>,
+    /// The result of a comparison with the settings since that revision.
+    pub(super) compared: Option<Comparison>,
+}
+
+/// The settings that need no turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Urgent {
+    pub(super) version: Version,
+    pub(super) mod_revision: i64,
+}
+
+/// Whether the settings still have a version.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    pub(super) version: Version,
+    pub(super) is_current: bool,
 }
 
 /// What a waiter does next.
@@ -45,58 +60,45 @@ pub(super) enum Move {
     WatchTurns,
 }
 
-impl Situation {
-    /// Commits `txn`, with reads of all that concerns the waiter at `place`.
-    pub(super) async fn read(
-        txn: Txn,
-        keys: &SharedKeys,
-        place: &Bytes,
-        max_parallel: NonZeroUsize,
-    ) -> Result<Situation, Error> {
-        let limit = i64::try_from(max_parallel.get()).unwrap_or(i64::MAX);
-        let ahead = RangeRequest {
-            key: keys.queue(),
-            range_end: place.clone(),
-            limit,
-            sort_order: SortOrder::Descend.into(),
-            keys_only: true,
-            ..RangeRequest::default()
-        };
-        // A turn has up to two keys.
-        let turns = RangeRequest { limit: limit.saturating_mul(2), ..keys.read_turns() };
-        let txn = txn.then(Op::get(place)).then(Op::get(keys.urgent()));
-        let txn = txn.then(Request::RequestRange(ahead).into());
-        let result = txn.then(Request::RequestRange(turns).into()).commit().await?;
-        let mut reads = result.results.into_iter().filter_map(|result| match result {
-            OpResult::Get(kvs) => Some(kvs),
-            _ => None,
-        });
-        let [own, mut urgent, ahead, turns] = [(); 4].map(|()| reads.next().unwrap_or_default());
-        Ok(Situation {
-            revision: result.revision,
-            has_place: !own.is_empty(),
-            urgent: urgent.pop(),
-            ahead: ahead.into_iter().map(|kv| kv.key).collect(),
-            turns: all_held(&turns),
-            max_parallel: max_parallel.get(),
+impl Board {
+    /// The turn of the process `id`.
+    pub(super) fn turn_of(&self, id: &str) -> Option<&Held> {
+        self.turns.iter().find(|held| held.id == id)
+    }
+
+    /// Whether the settings still have `version`; `None` if that was not compared.
+    pub(super) fn is_current(&self, version: Version) -> Option<bool> {
+        self.compared.filter(|it| it.version == version).map(|it| it.is_current)
+    }
+
+    /// Whether `version` needs no turn. Neither earlier nor later settings are urgent.
+    pub(super) fn is_urgent(&self, version: Version) -> bool {
+        self.urgent.is_some_and(|urgent| {
+            version.revision < urgent.mod_revision && version.is_same_as(urgent.version)
         })
     }
 
     /// A waiter that `has_failed` outside a turn goes before the others. So it heeds neither such failures nor retries.
-    pub(super) fn next_move(&self, keys: &SharedKeys, has_failed: bool) -> Move {
+    pub(super) fn next_move(
+        &self,
+        keys: &SharedKeys,
+        max_parallel: NonZeroUsize,
+        has_failed: bool,
+    ) -> Move {
+        let max_parallel = max_parallel.get();
         let rank = self.ahead.len();
         let turns = self.turns.iter().filter(|held| !(has_failed && held.is_mark));
         let blocks = if has_failed { Turn::has_stopped } else { Turn::is_blocking };
         let is_blocked = turns.clone().any(|held| blocks(&held.turn));
-        if !is_blocked && turns.count() + rank < self.max_parallel {
+        if !is_blocked && turns.count() + rank < max_parallel {
             // Leave the first free slots to those ahead, so that simultaneous claims do not collide.
-            let slots = (0..self.max_parallel).map(|number| keys.slot(number));
+            let slots = (0..max_parallel).map(|number| keys.slot(number));
             let mut free = slots.filter(|slot| self.turns.iter().all(|held| held.key != slot));
             return Move::Claim(
                 free.nth(rank).expect("more slots are free than waiters are ahead"),
             );
         }
-        let early = self.ahead.get(self.max_parallel / EARLY_WAKE_DIVISOR);
+        let early = self.ahead.get(max_parallel / EARLY_WAKE_DIVISOR);
         early.or(self.ahead.first()).cloned().map_or(Move::WatchTurns, Move::Follow)
     }
 }
@@ -115,15 +117,12 @@ mod tests {
                 turn: turn.clone(),
                 ..Held::default()
             };
-            let situation = Situation {
-                revision: 1,
-                has_place: true,
-                urgent: None,
+            let board = Board {
                 ahead: (0..ahead).map(|distance| keys.place(9 - distance, "")).collect(),
                 turns: slots.iter().map(held).collect(),
-                max_parallel: 4,
+                ..Board::default()
             };
-            situation.next_move(&keys, false)
+            board.next_move(&keys, NonZeroUsize::new(4).unwrap(), false)
         };
         assert_eq!(next(0, &[0, 2], &running), Move::Claim(keys.slot(1)));
         assert_eq!(next(1, &[0, 2], &running), Move::Claim(keys.slot(3)));
@@ -138,5 +137,17 @@ mod tests {
         let retrying = Turn { error: Some("no".to_owned()), is_retrying: true, ..running };
         assert_eq!(next(0, &[0], &retrying), Move::WatchTurns);
         assert_eq!(next(0, &[0], &Turn::default()), Move::WatchTurns, "its holder has died");
+    }
+
+    #[test]
+    fn only_the_named_settings_are_urgent() {
+        let urgent = Urgent { version: Version { revision: 5, keys: 2 }, mod_revision: 9 };
+        let board = Board { urgent: Some(urgent), ..Board::default() };
+        let is_urgent = |revision, keys| board.is_urgent(Version { revision, keys });
+        assert!(is_urgent(5, 2));
+        assert!(is_urgent(7, 2), "the last change was a deletion");
+        assert!(!is_urgent(4, 2), "an earlier change");
+        assert!(!is_urgent(10, 2), "a later change");
+        assert!(!is_urgent(5, 1), "a later deletion, which has left no revision");
     }
 }
