@@ -4,10 +4,11 @@
 //! of outgoing connections, and each test process reserves them in blocks. It does so by binding the block's first port
 //! for UDP, which the kernel releases when the process exits.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 
 use parking_lot::Mutex;
+use socket2::{Domain, Socket, Type};
 
 /// Shell scripts use the ports from 20000 upwards; see `tests/interop/members.sh`.
 const PORTS: Range<u16> = 10_000..20_000;
@@ -19,11 +20,19 @@ pub fn free_port() -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut unused = UNUSED.lock();
     loop {
-        match unused.find(|&port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+        match unused.find(|&port| is_free(port)) {
             Some(port) => return port,
             None => *unused = reserve_block(),
         }
     }
+}
+
+/// Binds without listening. A child that another thread is starting shares this socket until it has executed its program,
+/// and a listener would keep the port from its server for that long.
+fn is_free(port: u16) -> bool {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_reuse_address(true).expect("every socket has that option");
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).is_ok()
 }
 
 fn reserve_block() -> Range<u16> {

@@ -387,7 +387,10 @@ impl Server {
 
     fn fail(&self, problem: &str) -> ! {
         let name = &self.launch.addresses.name;
-        panic!("member {name} {problem}; its recent log:\n{}", self.recent_log());
+        let log = self.recent_log();
+        // The last line comes first, because a summary of the run shows only the start of each failure.
+        let last = log.lines().next_back().unwrap_or_default();
+        panic!("member {name} {problem}, after logging {last}\nits recent log:\n{log}");
     }
 
     /// The newest lines of the member's stderr.
