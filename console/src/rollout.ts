@@ -23,7 +23,7 @@ export interface Report {
   isGivenUp: boolean;
 }
 
-/** A machine's turn to apply a change. It ends only with success. */
+/** A machine's turn to apply a change. It outlasts a failure, and the machine. */
 export interface Turn {
   slot: Bytes;
   /** The name of the holder, or of the slot if the turn is malformed. */

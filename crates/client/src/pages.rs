@@ -1,13 +1,15 @@
 //! Reads a range of keys in pages, at one revision.
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use tonic::Code;
 
-use crate::client::Client;
+use crate::client::{Client, Repeat};
 use crate::error::Error;
 use crate::transport::refusal::Refusal;
+use crate::transport::session::Session;
 
 /// Keys per page, unless the request has a limit.
 const PAGE_KEYS: i64 = 1000;
@@ -17,6 +19,7 @@ const PAGE_KEYS: i64 = 1000;
 pub struct Pages {
     client: Client,
     request: RangeRequest,
+    is_retained: bool,
     is_done: bool,
 }
 
@@ -28,7 +31,26 @@ impl Pages {
         if request.limit <= 0 {
             request.limit = PAGE_KEYS;
         }
-        Self { client: client.clone(), request, is_done: false }
+        Self { client: client.clone(), request, is_retained: false, is_done: false }
+    }
+
+    /// Reads the history that retention rules keep instead. It lacks the keys with a lease, and etcd has none.
+    #[must_use]
+    pub fn retained(self) -> Self {
+        Self { is_retained: true, ..self }
+    }
+
+    /// Sends the request for the next page.
+    pub(crate) async fn read(&self) -> Result<RangeResponse, Error> {
+        if !self.is_retained {
+            return self.client.range(&self.request).await;
+        }
+        let bytes_max = self.client.response_bytes_max();
+        let send = |session: Session, request| async move {
+            let retention = RetentionClient::new(session.channel);
+            retention.max_decoding_message_size(bytes_max).range(request).await
+        };
+        self.client.call(Repeat::Safe, &self.request, send).await
     }
 
     /// The revision of the pages; 0 before the first page.
@@ -42,7 +64,7 @@ impl Pages {
             return Ok(None);
         }
         let page = loop {
-            match self.client.range(&self.request).await {
+            match self.read().await {
                 Err(error) if is_too_large(&error) && self.request.limit > 1 => {
                     self.request.limit = (self.request.limit / 4).max(1);
                 }

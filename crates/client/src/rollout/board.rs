@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use bytes::Bytes;
 
 use super::record::Version;
-use super::turn::{Held, SharedKeys, Turn};
+use super::turn::{Held, Proven, SharedKeys, Turn};
 
 /// A waiter first wakes when this fraction of the slots would suffice for those ahead of it. If each woke only after
 /// its predecessor, a rollout would take at least one commit after another for each machine.
@@ -29,8 +29,10 @@ pub(super) struct Board {
     /// The places ahead of its own, the nearest first, but no more than there are slots.
     pub(super) ahead: Vec<Bytes>,
     pub(super) is_given_up: bool,
-    pub(super) proven: Option<Version>,
+    pub(super) proven: Option<Proven>,
     pub(super) urgent: Option<Urgent>,
+    /// The revision of an operator's last request for a retry; 0 without one.
+    pub(super) retry_revision: i64,
     /// The result of a comparison with the settings since that revision.
     pub(super) compared: Option<Comparison>,
 }
@@ -64,6 +66,11 @@ impl Board {
     /// The turn of the process `id`.
     pub(super) fn turn_of(&self, id: &str) -> Option<&Held> {
         self.turns.iter().find(|held| held.id == id)
+    }
+
+    /// The turns that are no marks.
+    pub(super) fn taken_turns(&self) -> impl Iterator<Item = &Held> {
+        self.turns.iter().filter(|held| !held.is_mark)
     }
 
     /// Whether the settings still have `version`; `None` if that was not compared.

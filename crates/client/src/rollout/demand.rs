@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::record::Version;
-use super::reporter::differ;
+use super::reporter::{Ending, differ};
 
 /// The state that both share. It holds only the latest of each kind, so the program never waits for the cluster.
 #[derive(Clone, Debug, Default)]
@@ -14,8 +14,8 @@ pub(super) struct Demand {
     pub(super) attempt: Option<Attempt>,
     /// The last outcome since the last attempt began.
     pub(super) outcome: Option<Outcome>,
-    /// Whether the program has ended its part.
-    pub(super) is_closed: bool,
+    /// How the program has ended its part.
+    pub(super) ending: Option<Ending>,
     pub(super) last_serial: u64,
 }
 
@@ -23,6 +23,8 @@ pub(super) struct Demand {
 pub(super) struct Request {
     pub(super) serial: u64,
     pub(super) version: Version,
+    /// Whether the program tries this version only if an operator asks for that.
+    pub(super) awaits_retry: bool,
     pub(super) is_granted: bool,
 }
 
@@ -51,9 +53,10 @@ impl Outcome {
 
 impl Demand {
     /// Replaces the request, and returns the serial number of the new one.
-    pub(super) fn ask(&mut self, version: Version) -> u64 {
+    pub(super) fn ask(&mut self, version: Version, awaits_retry: bool) -> u64 {
         self.last_serial += 1;
-        self.request = Some(Request { serial: self.last_serial, version, is_granted: false });
+        self.request =
+            Some(Request { serial: self.last_serial, version, awaits_retry, is_granted: false });
         self.last_serial
     }
 

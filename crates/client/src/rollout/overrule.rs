@@ -36,7 +36,14 @@ impl Client {
     pub async fn skip_turns(&self, prefix: impl AsRef<[u8]>) -> Result<(), Error> {
         let keys = SharedKeys::of(prefix.as_ref());
         let urgent = Op::put(keys.urgent(), encode_version(self.version(prefix).await?));
+        let txn = self.txn().then(urgent).then(Op::put(keys.retry(), ""));
         // Each waiter watches a place in the queue, so this wakes them all.
-        self.txn().then(urgent).then(Op::delete_prefix(keys.queue())).commit().await.map(drop)
+        txn.then(Op::delete_prefix(keys.queue())).commit().await.map(drop)
+    }
+
+    /// Lets the running reporters of exactly `prefix` that have [reverted](super::Record::is_reverted) its settings try
+    /// them again.
+    pub async fn retry_reverted(&self, prefix: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.put(SharedKeys::of(prefix.as_ref()).retry(), "").await.map(drop)
     }
 }

@@ -15,9 +15,10 @@ use tokio::time::{sleep, sleep_until};
 
 use super::board::{Board, Comparison};
 use super::demand::{Demand, Outcome};
+use super::history::{CURRENT, Settings};
 use super::plan::{Inheritance, Planner, Step, Wake, Write};
-use super::proven::{self, find_version};
-use super::reporter::{Identity, RETRY_PAUSE, TTL, differ, incarnation};
+use super::proven::{self, Progress};
+use super::reporter::{Ending, Identity, RETRY_PAUSE, TTL, differ, incarnation};
 use super::transaction::{self, Committed};
 use crate::clock::{now, uptime};
 use crate::coordination::task::Stop;
@@ -31,6 +32,9 @@ const WATCH_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The interval of reads where nothing is watched.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// After a success without a turn, other machines' turns are looked at within this time.
+const REAFFIRM_DELAY_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Participant {
     own: Identity,
@@ -76,9 +80,13 @@ impl Participant {
         }
         self.demand.send_modify(|demand| {
             demand.request = None;
-            demand.is_closed = true;
+            demand.ending.get_or_insert(Ending::Close);
         });
-        Box::pin(self.settle()).await.map(drop)
+        Box::pin(self.settle()).await?;
+        if self.board.turn_of(&self.planner.id).is_some_and(|held| held.turn.error.is_some()) {
+            self.own.leave_rejection_to_turn();
+        }
+        Ok(())
     }
 
     async fn follow_demand(&mut self) -> Infallible {
@@ -103,7 +111,7 @@ impl Participant {
                 return Ok(wake);
             }
             if let Some(done) = Box::pin(self.take(step)).await? {
-                self.planner.complete(&done, &demand);
+                self.planner.complete(&done, &demand, &self.board);
                 self.schedule_proof(&done);
             }
             demand = self.read_demand();
@@ -120,23 +128,31 @@ impl Participant {
         self.changes.borrow_and_update().clone()
     }
 
-    /// Carries out `step`. Returns what it has amounted to; `None` after a conflict.
+    /// Carries out `step`. Returns what it has amounted to; `None` if the new board decides again, as after a conflict.
     async fn take(&mut self, step: Step) -> Result<Option<Step>, Error> {
         let Identity { client, prefix, .. } = &self.own;
+        let stored = self.stored_proven.as_ref();
+        let history = self.planner.incarnation;
         match &step {
             Step::Write(write) | Step::Record { write: Some(write), .. } => {
                 return Ok(self.commit(Some(write)).await?.then_some(step));
             }
             &Step::Compare(version) => {
-                let is_current = find_version(client, prefix, version, 0).await?.is_some();
+                let is_current =
+                    Settings::stored(client, prefix).find(version, CURRENT).await?.is_some();
                 self.board.compared = Some(Comparison { version, is_current });
             }
             &Step::Prove(version) => {
-                let stored = self.stored_proven.as_ref();
-                let is_settled =
-                    proven::record(&self.own, version, stored, self.planner.incarnation).await?;
-                if !is_settled {
+                let record = proven::record(&self.own, version, stored, history);
+                if Box::pin(record).await? == Progress::Open {
                     return Ok(Some(Step::PostponeProof));
+                }
+            }
+            &Step::Reaffirm(version) => {
+                let stored = stored.expect("the board has proven settings");
+                let reaffirm = proven::reaffirm(&self.own, version, stored, history);
+                if Box::pin(reaffirm).await? == Progress::Open {
+                    return self.commit(None).await.map(|_| None);
                 }
             }
             Step::Grant(request) => {
@@ -154,10 +170,16 @@ impl Participant {
 
     /// The time is random, so that the first participant stores the proof and the others only read it.
     fn schedule_proof(&mut self, done: &Step) {
-        if matches!(done, Step::Record { .. } | Step::PostponeProof) {
-            let is_pending = self.planner.proof.is_some_and(|proof| !proof.is_due);
-            self.proof_at = is_pending.then(|| now() + TTL.mul_f64(0.5 + fastrand::f64()));
-        }
+        let delay = match done {
+            // The success may be the return to the proven settings that frees a turn.
+            Step::Record { .. } if self.board.taken_turns().next().is_some() => {
+                REAFFIRM_DELAY_MAX.mul_f64(fastrand::f64())
+            }
+            Step::Record { .. } | Step::PostponeProof => TTL.mul_f64(0.5 + fastrand::f64()),
+            _ => return,
+        };
+        let is_pending = self.planner.proof.is_some_and(|proof| !proof.is_due);
+        self.proof_at = is_pending.then(|| now() + delay);
     }
 
     /// Commits `write`, if any, and replaces the board. Returns false after a conflict.
@@ -191,6 +213,8 @@ impl Participant {
         // The backup may have an earlier turn of this machine, or lack the present one.
         self.planner.inheritance = Inheritance::Unknown;
         self.planner.proof = None;
+        self.planner.differing.clear();
+        self.planner.retry_revision = None;
         let read = transaction::commit(&self.own, &self.planner, None, 0).await?;
         Ok(Committed { succeeded: false, ..read })
     }

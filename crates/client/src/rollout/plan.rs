@@ -1,9 +1,10 @@
 //! The decisions of a turn: the next step follows from the program's [`Demand`] and the [`Board`], without a call or a
 //! clock.
 //!
-//! **Invariant:** the program is granted a change only while a stored turn names this process, and a turn that it has
-//! used is deleted only after a success, or if an operator has given up on it. Every write of a turn compares its
-//! revision, so a step that was planned on an outdated board has no effect.
+//! **Invariant:** the program is granted a change only while a stored turn names this process. A turn that it has used
+//! is deleted only after a success, if the program has reverted the change and left without a failure, if the settings
+//! have returned to the proven ones, or if an operator has given up on it. Every write of a turn compares its revision,
+//! so a step that was planned on an outdated board has no effect.
 //!
 //! A program that fails outside a turn, as at its start, stores a *mark*. It stops the others like a failed turn, but ends
 //! with its lease. The program still needs a slot for a change, because it may have recovered, but goes first in the queue.
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use super::board::{Board, Move};
 use super::demand::{Demand, Outcome, Request};
 use super::record::Version;
+use super::reporter::Ending;
 use super::turn::{Held, SharedKeys, Turn};
 
 /// What a participant does next.
@@ -30,6 +32,8 @@ pub(super) enum Step {
     Compare(Version),
     /// Store this version as the last proven one, if all others have applied it.
     Prove(Version),
+    /// If the settings of this version equal the proven ones, store it as proven. It is complete if they differ.
+    Reaffirm(Version),
     /// Try the proof again later.
     PostponeProof,
     DropProof,
@@ -77,7 +81,7 @@ pub(super) struct Proof {
 }
 
 /// Which turn of an earlier process with this name is continued.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Inheritance {
     Unknown,
     /// That of the process with this id. Later ones belong to a namesake that runs beside this process.
@@ -86,7 +90,7 @@ pub(super) enum Inheritance {
 }
 
 /// Who a participant is, and what it remembers between steps.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug)]
 pub(super) struct Planner {
     pub(super) keys: SharedKeys,
     pub(super) max_parallel: NonZeroUsize,
@@ -104,6 +108,10 @@ pub(super) struct Planner {
     pub(super) recorded: u64,
     pub(super) proof: Option<Proof>,
     pub(super) has_succeeded: bool,
+    /// The versions of the proof and of the request, if they are known to differ from the proven settings.
+    pub(super) differing: Vec<Version>,
+    /// The board's `retry_revision` at the start or at the last grant. Only a later request counts.
+    pub(super) retry_revision: Option<i64>,
 }
 
 impl Planner {
@@ -121,6 +129,8 @@ impl Planner {
             recorded: 0,
             proof: None,
             has_succeeded: false,
+            differing: Vec::new(),
+            retry_revision: None,
         }
     }
 
@@ -129,10 +139,11 @@ impl Planner {
         let inherited = self.inherited(board).filter(|_| board.turn_of(&self.id).is_none());
         self.inheritance =
             inherited.map_or(Inheritance::None, |held| Inheritance::From(held.id.clone()));
+        self.retry_revision.get_or_insert(board.retry_revision);
     }
 
     /// Takes note of a `step` that has succeeded.
-    pub(super) fn complete(&mut self, step: &Step, demand: &Demand) {
+    pub(super) fn complete(&mut self, step: &Step, demand: &Demand, board: &Board) {
         match step {
             Step::Record { proof, .. } => {
                 self.recorded = demand.outcome.as_ref().map_or(0, |outcome| outcome.serial);
@@ -148,21 +159,29 @@ impl Planner {
             Step::Write(Write::Claim { .. } | Write::Dequeue) => self.place = None,
             Step::PostponeProof => self.proof.iter_mut().for_each(|proof| proof.is_due = false),
             Step::Prove(_) | Step::DropProof => self.proof = None,
-            Step::Write(_) | Step::Compare(_) | Step::Grant(_) | Step::Wait(_) => {}
+            Step::Reaffirm(version) => {
+                self.differing.retain(|it| self.proof.is_some_and(|proof| proof.version == *it));
+                self.differing.push(*version);
+            }
+            Step::Grant(_) => self.retry_revision = Some(board.retry_revision),
+            Step::Write(_) | Step::Compare(_) | Step::Wait(_) => {}
         }
     }
 
     /// The next step towards a store that agrees with `demand`.
     pub(super) fn plan(&self, demand: &Demand, board: &Board) -> Step {
         let held = board.turn_of(&self.id);
-        if let Some(earlier) = self.inherited(board).filter(|_| !demand.is_closed) {
-            return self.inherit(earlier);
+        let is_running = demand.ending.is_none();
+        if let Some(earlier) = self.inherited(board).filter(|_| is_running) {
+            return inherit(earlier);
         }
-        if let Some(held) = held.filter(|held| Some(held.lease) != self.lease && !demand.is_closed)
-        {
+        if let Some(held) = held.filter(|held| is_running && Some(held.lease) != self.lease) {
             return Step::Write(Write::Store(held.clone()));
         }
-        if demand.request.is_none() && self.place.is_some() {
+        let is_held_back = demand.request.is_some_and(|request| {
+            request.awaits_retry && self.retry_revision >= Some(board.retry_revision)
+        });
+        if (demand.request.is_none() || is_held_back) && self.place.is_some() {
             return Step::Write(Write::Dequeue);
         }
         if let Some(outcome) = demand.outcome.as_ref().filter(|it| self.lacks(it, demand, board)) {
@@ -173,13 +192,19 @@ impl Planner {
             // The request was withdrawn before the program has used the turn.
             return Step::Write(Write::Free(held.clone()));
         }
-        if let Some(proof) = self.proof.filter(|proof| proof.is_due) {
-            return prove(proof.version, board);
+        if let Some(void) = self.void_turn(board) {
+            return Step::Write(Write::Free(void.clone()));
         }
-        match (demand.request, held) {
-            (Some(request), _) if !request.is_granted => self.seek(request, board),
-            (_, Some(held)) if demand.is_closed => close(held),
-            _ => Step::Wait(Wake::Nothing),
+        if let Some(proof) = self.proof.filter(|proof| proof.is_due) {
+            return self.prove(proof.version, board);
+        }
+        if let Some((held, ending)) = held.zip(demand.ending) {
+            return end(held, ending);
+        }
+        match demand.request.filter(|request| !request.is_granted) {
+            Some(_) if is_held_back => Step::Wait(Wake::Key(self.keys.retry())),
+            Some(request) => self.seek(request, board),
+            None => Step::Wait(Wake::Nothing),
         }
     }
 
@@ -191,21 +216,11 @@ impl Planner {
         })
     }
 
-    fn inherit(&self, earlier: &Held) -> Step {
-        if earlier.turn.is_alive {
-            // Only the expiry tells a predecessor that was killed from a namesake that is in its turn.
-            return Step::Wait(Wake::Key(earlier.alive_key()));
-        }
-        let mut held = earlier.clone();
-        held.turn.error.get_or_insert_with(|| "it was restarted in its turn".to_owned());
-        held.turn.is_retrying = false;
-        Step::Write(Write::Store(held))
-    }
-
     /// Whether the store lacks `outcome`. A failure may have vanished with its lease, or in a restore.
     fn lacks(&self, outcome: &Outcome, demand: &Demand, board: &Board) -> bool {
         let has_vanished = outcome.error.is_some() && board.turn_of(&self.id).is_none();
-        outcome.serial != self.recorded || has_vanished && !board.is_given_up && !demand.is_closed
+        outcome.serial != self.recorded
+            || has_vanished && !board.is_given_up && demand.ending.is_none()
     }
 
     fn record(&self, outcome: &Outcome, board: &Board) -> Step {
@@ -257,8 +272,9 @@ impl Planner {
     /// The next step towards a grant of `request`.
     fn seek(&self, request: Request, board: &Board) -> Step {
         let version = request.version;
-        // A marked program needs no slot to try again what it has failed with.
-        let held = board.turn_of(&self.id).filter(|it| !it.is_mark || it.turn.version == version);
+        // A marked program needs no slot to go on with what it has failed with.
+        let goes_on = |mark: &Held| mark.turn.version == version && !request.awaits_retry;
+        let held = board.turn_of(&self.id).filter(|held| !held.is_mark || goes_on(held));
         let Some(held) = held else { return self.queue_up(request, board) };
         if held.is_extra() && held.turn.error.is_none() && held.turn.version != version {
             // It was taken for an urgent change, which a later one has replaced.
@@ -272,7 +288,7 @@ impl Planner {
                 Some(true) => {}
             }
         }
-        if held.turn.version == version {
+        if held.turn.version == version && !(request.awaits_retry && held.turn.has_stopped()) {
             return Step::Grant(request);
         }
         let turn = Turn { version, is_retrying: held.turn.error.is_some(), ..held.turn.clone() };
@@ -296,7 +312,11 @@ impl Planner {
             }
             Move::Claim(slot) => slot,
             Move::Follow(ahead) => return Step::Wait(Wake::Key(ahead)),
-            Move::WatchTurns => return Step::Wait(Wake::Turns),
+            Move::WatchTurns => {
+                let mut known = self.proof.iter().map(|it| it.version).chain([request.version]);
+                let version = known.find(|version| self.may_reaffirm(*version, board));
+                return version.map_or(Step::Wait(Wake::Turns), Step::Reaffirm);
+            }
         };
         let error = mark.and_then(|mark| mark.turn.error.clone());
         let turn =
@@ -307,22 +327,62 @@ impl Planner {
         let mark = mark.filter(|mark| mark.key != held.key).cloned();
         Step::Write(Write::Claim { held, mark })
     }
-}
 
-/// Keeps trying, because the last waiter may die, or be given up on, after all others are done.
-fn prove(version: Version, board: &Board) -> Step {
-    match board.proven {
-        Some(proven) if proven.is_same_as(version) => Step::DropProof,
-        Some(_) if board.has_waiters || !board.turns.is_empty() => Step::PostponeProof,
-        _ => Step::Prove(version),
+    /// Another's turn that guards nothing. The own one ends with the next success.
+    fn void_turn<'b>(&self, board: &'b Board) -> Option<&'b Held> {
+        let proven = board.proven.as_ref()?.version;
+        board.turns.iter().find(|held| held.id != self.id && held.is_void(proven))
+    }
+
+    /// Whether `version` may equal the proven settings, and recording that would void a turn now or later.
+    fn may_reaffirm(&self, version: Version, board: &Board) -> bool {
+        let Some(proven) = board.proven.as_ref().map(|it| it.version) else { return false };
+        let is_in_the_way = |held: &Held| {
+            let is_earlier = held.turn.version != version
+                && (held.turn.version.revision <= version.revision || proven.is_same_as(version));
+            let is_open = held.id != self.id && held.mod_revision > proven.revision;
+            is_open && (is_earlier || held.turn.has_stopped())
+        };
+        version.keys == proven.keys
+            && !self.differing.contains(&version)
+            && board.taken_turns().any(is_in_the_way)
+    }
+
+    /// Keeps trying while there are turns or waiters, because the last of them may die after all others are done.
+    fn prove(&self, version: Version, board: &Board) -> Step {
+        let Some(proven) = &board.proven else { return Step::Prove(version) };
+        if self.may_reaffirm(version, board) {
+            return Step::Reaffirm(version);
+        }
+        if proven.version.is_same_as(version) && proven.hash.is_some() {
+            let has_earlier_turn =
+                board.taken_turns().any(|held| held.mod_revision <= proven.version.revision);
+            return if has_earlier_turn { Step::PostponeProof } else { Step::DropProof };
+        }
+        let is_busy = board.has_waiters || !board.turns.is_empty();
+        if is_busy { Step::PostponeProof } else { Step::Prove(version) }
     }
 }
 
-/// The reporter may keep its lease, so show that the turn has lost its holder.
-fn close(held: &Held) -> Step {
-    match held {
-        Held { is_mark: true, .. } => Step::Write(Write::Free(held.clone())),
-        Held { turn: Turn { is_alive: true, .. }, .. } => Step::Write(Write::Abandon(held.clone())),
-        _ => Step::Wait(Wake::Nothing),
+fn inherit(earlier: &Held) -> Step {
+    if earlier.turn.is_alive {
+        // Only the expiry tells a predecessor that was killed from a namesake that is in its turn.
+        return Step::Wait(Wake::Key(earlier.alive_key()));
+    }
+    let mut held = earlier.clone();
+    held.turn.error.get_or_insert_with(|| "it was restarted in its turn".to_owned());
+    held.turn.is_retrying = false;
+    Step::Write(Write::Store(held))
+}
+
+/// What becomes of the turn of a program that ends.
+fn end(held: &Held, ending: Ending) -> Step {
+    if held.is_mark || ending == Ending::Leave && held.turn.error.is_none() {
+        return Step::Write(Write::Free(held.clone()));
+    }
+    // The reporter may keep its lease.
+    match held.turn.is_alive {
+        true => Step::Write(Write::Abandon(held.clone())),
+        false => Step::Wait(Wake::Nothing),
     }
 }

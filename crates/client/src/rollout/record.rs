@@ -40,6 +40,8 @@ pub struct Record {
     pub error: Option<String>,
     /// Whether it will try the rejected version again shortly, so that the rejection is not final.
     pub is_retrying: bool,
+    /// Whether it has gone back to its earlier settings after that rejection.
+    pub is_reverted: bool,
     /// Whether it applies changes in [turns](super::Turns).
     pub takes_turns: bool,
 }
@@ -61,6 +63,9 @@ impl Record {
         });
         if self.is_retrying {
             record["retrying"] = true.into();
+        }
+        if self.is_reverted {
+            record["reverted"] = true.into();
         }
         if self.takes_turns {
             record["turns"] = true.into();
@@ -87,12 +92,14 @@ impl Record {
             error => Some(shortened(error.as_str()?).to_owned()),
         };
         let is_retrying = error.is_some() && value["retrying"] == true;
+        let is_reverted = error.is_some() && value["reverted"] == true;
         let takes_turns = value["turns"] == true;
         Some(Record {
             revision: value["revision"].as_i64()?,
             seen,
             error,
             is_retrying,
+            is_reverted,
             takes_turns,
         })
     }

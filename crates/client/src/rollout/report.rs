@@ -1,12 +1,12 @@
 //! Reads reports, and compares them with the settings.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 
 use super::record::{Keys, ROOT, Record, Version};
-use super::turn::{self, Held, Turn};
+use super::turn::{self, Held, SharedKeys, Turn};
 use crate::client::Client;
 use crate::error::Error;
 use crate::key_value::{KeyValue, bytes};
@@ -96,7 +96,12 @@ impl Client {
     fn decode_reports(&self, kvs: &[KeyValue]) -> Vec<Report> {
         let leased: HashSet<&[u8]> =
             kvs.iter().filter(|kv| kv.lease != 0).map(|kv| &kv.key[..]).collect();
-        let stored: HashSet<&[u8]> = kvs.iter().map(|kv| &kv.key[..]).collect();
+        let stored: HashMap<&[u8], i64> =
+            kvs.iter().map(|kv| (&kv.key[..], kv.mod_revision)).collect();
+        // A wait must not fail in the moment between an operator's request and the reporter's reaction.
+        let is_retry_due = |prefix: &[u8], written_at: i64| {
+            stored.get(&SharedKeys::of(prefix).retry()[..]).is_some_and(|at| *at > written_at)
+        };
         let waiting: HashSet<_> = kvs.iter().filter_map(turn::waiter).collect();
         let report = |prefix: &[u8], name: &str, record| {
             let keys = Keys::of(prefix, name);
@@ -107,21 +112,27 @@ impl Client {
                 record,
                 turn: None,
                 is_waiting: waiting.contains(&(prefix, name.as_bytes())),
-                is_given_up: stored.contains(&keys.given_up[..]),
+                is_given_up: stored.contains_key(&keys.given_up[..]),
             }
         };
         let mut reports = BTreeMap::new();
         for kv in kvs {
             let Some((prefix, name)) = Keys::split_record(&kv.key) else { continue };
             // Within one history, a record is newer than the revision that it describes.
-            let record = Record::decode(&kv.value, self.cluster())
+            let mut record = Record::decode(&kv.value, self.cluster())
                 .filter(|it| it.seen.revision < kv.mod_revision);
+            if let Some(record) = record.as_mut().filter(|it| it.is_reverted) {
+                record.is_retrying = is_retry_due(prefix, kv.mod_revision);
+            }
             reports.insert(kv.key.clone(), report(prefix, name, record));
         }
         // A turn outlasts the record of its holder.
-        for Held { prefix, name, turn, .. } in turn::all_held(kvs) {
+        for Held { prefix, name, mut turn, mod_revision, .. } in turn::all_held(kvs) {
             let holder = reports.entry(Keys::of(&prefix, &name).record);
             let holder = holder.or_insert_with(|| report(&prefix, &name, None));
+            let is_reverted = holder.record.as_ref().is_some_and(|record| record.is_reverted);
+            turn.is_retrying |=
+                is_reverted && turn.error.is_some() && is_retry_due(&prefix, mod_revision);
             // If namesakes hold several turns, the one that stops the rollout matters.
             if !holder.turn.as_ref().is_some_and(Turn::has_stopped) {
                 holder.turn = Some(turn);
@@ -132,8 +143,18 @@ impl Client {
 
     /// Reads the current version of the keys that begin with `prefix`, without their values.
     pub async fn version(&self, prefix: impl AsRef<[u8]>) -> Result<Version, Error> {
+        self.version_at(prefix, 0).await
+    }
+
+    /// Like [`Client::version`], at an earlier revision. Fails if that was compacted.
+    pub async fn version_at(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        revision: i64,
+    ) -> Result<Version, Error> {
         let (key, range_end) = prefix_range(prefix.as_ref());
-        let request = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
+        let request =
+            RangeRequest { key, range_end, revision, keys_only: true, ..RangeRequest::default() };
         let mut pages = Pages::new(self, request);
         let mut version = Version::default();
         while let Some(page) = pages.next().await? {

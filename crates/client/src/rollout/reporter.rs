@@ -64,6 +64,7 @@ pub(super) struct Identity {
     listed_as: Arc<Mutex<String>>,
     /// Its lease, while it has one.
     pub(super) lease: Receiver<Option<i64>>,
+    latest: Sender<Latest>,
 }
 
 impl Identity {
@@ -71,11 +72,20 @@ impl Identity {
     pub(super) fn name(&self) -> String {
         self.listed_as.lock().clone()
     }
+
+    /// Lets the reporter leave despite a rejection, because its turn remains and has that. So it is no longer listed once
+    /// the turn is freed.
+    pub(super) fn leave_rejection_to_turn(&self) {
+        self.latest.send_if_modified(|latest| {
+            latest.is_kept_in_turn = true;
+            false
+        });
+    }
 }
 
 /// How the program has ended its reporter in order. A drop does not count, because a panic causes one, too.
-#[derive(Debug, Clone, Copy)]
-enum Ending {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
     Close,
     Leave,
 }
@@ -86,6 +96,8 @@ pub(crate) struct Latest {
     record: Record,
     /// The incarnation whose revisions the record names; `None` if it was unknown.
     incarnation: Option<u64>,
+    /// Whether a turn that outlasts the reporter has its rejection.
+    is_kept_in_turn: bool,
 }
 
 /// What the program has done with a version.
@@ -93,6 +105,7 @@ pub(crate) enum Outcome {
     Applied,
     Retrying(String),
     Rejected(String),
+    Reverted(String),
 }
 
 impl Reporter {
@@ -113,7 +126,11 @@ impl Reporter {
         feed: impl FnOnce(Sender<Latest>) -> F,
     ) -> Result<Self, Error> {
         check(prefix, name)?;
-        let latest = Sender::new(Latest { record: Record::blank(), incarnation: None });
+        let latest = Sender::new(Latest {
+            record: Record::blank(),
+            incarnation: None,
+            is_kept_in_turn: false,
+        });
         let feed = feed(latest.clone());
         let ending = Arc::new(OnceLock::new());
         let listed_as = Arc::new(Mutex::new(name.to_owned()));
@@ -154,6 +171,7 @@ impl Reporter {
             prefix: self.prefix.clone(),
             listed_as,
             lease: self.lease.clone(),
+            latest: self.latest.clone(),
         }
     }
 
@@ -180,6 +198,12 @@ impl Reporter {
         self.update(version, Outcome::Retrying(reason.to_string()));
     }
 
+    /// Like [`Reporter::rejected`], if the program has gone back to its earlier settings, and
+    /// [waits for a retry](super::Turns::take_again).
+    pub fn reverted(&self, version: Version, reason: impl Display) {
+        self.update(version, Outcome::Reverted(reason.to_string()));
+    }
+
     fn update(&self, version: Version, outcome: Outcome) {
         update(&self.latest, version, incarnation(&self.client), outcome);
     }
@@ -192,8 +216,8 @@ impl Reporter {
     }
 
     /// Deletes the report, so that nothing waits for this reporter any more. Call it when the program stops in order
-    /// and will not return under its name. If the last report is a rejection, this acts like [`Reporter::close`]: a
-    /// change that drives its programs away must not count as applied.
+    /// and will not return under its name. If the last report is a rejection, this acts like [`Reporter::close`],
+    /// unless a failed turn keeps that: a change that drives its programs away must not count as applied.
     ///
     /// After an error, the report may remain, and then counts as gone.
     pub async fn leave(self) -> Result<(), Error> {
@@ -210,9 +234,12 @@ pub(crate) fn update(
     outcome: Outcome,
 ) {
     let is_retrying = matches!(outcome, Outcome::Retrying(_));
+    let is_reverted = matches!(outcome, Outcome::Reverted(_));
     let error = match outcome {
         Outcome::Applied => None,
-        Outcome::Retrying(error) | Outcome::Rejected(error) => Some(error),
+        Outcome::Retrying(error) | Outcome::Rejected(error) | Outcome::Reverted(error) => {
+            Some(error)
+        }
     };
     latest.send_if_modified(|latest| {
         let revision = match error {
@@ -221,8 +248,8 @@ pub(crate) fn update(
             Some(_) if differ(latest.incarnation, incarnation) => 0,
             Some(_) => latest.record.revision,
         };
-        let record = Record { revision, seen, error, is_retrying, ..latest.record };
-        std::mem::replace(latest, Latest { record, incarnation }) != *latest
+        let record = Record { revision, seen, error, is_retrying, is_reverted, ..latest.record };
+        std::mem::replace(latest, Latest { record, incarnation, is_kept_in_turn: false }) != *latest
     });
 }
 
@@ -374,7 +401,10 @@ impl Writer {
     /// Stores or deletes the last record, unless another reporter has the name by now, and revokes the lease.
     async fn finish(mut self, session: Option<LeaseSession>) -> Result<(), Error> {
         let lease = session.as_ref().map(LeaseSession::id);
-        let has_rejected = self.latest.borrow().record.error.is_some();
+        let has_rejected = {
+            let latest = self.latest.borrow();
+            latest.record.error.is_some() && !latest.is_kept_in_turn
+        };
         let is_leaving = match self.ending.get() {
             Some(Ending::Leave) => true,
             Some(Ending::Close) => self.has_suffix,

@@ -9,7 +9,7 @@ use super::board::{Board, Urgent};
 use super::plan::{Inheritance, Planner, Write};
 use super::record::Keys;
 use super::reporter::Identity;
-use super::turn::{Held, all_held, decode_version};
+use super::turn::{Held, Proven, all_held, decode_version};
 use crate::error::Error;
 use crate::key_value::KeyValue;
 use crate::range::prefix_range;
@@ -44,7 +44,7 @@ pub(super) async fn commit(
         OpResult::Get(kvs) => Some(kvs),
         _ => None,
     });
-    let [slots, extras, own_extra, queue, place, ahead, given_up, mut proven, urgent] =
+    let [slots, extras, own_extra, queue, place, ahead, given_up, mut proven, urgent, retry] =
         std::array::from_fn(|_| found.next().unwrap_or_default());
     let mut turns = all_held(&[slots, extras].concat());
     turns.retain(|held| held.key != planner.keys.extra(&planner.id));
@@ -59,14 +59,15 @@ pub(super) async fn commit(
         place_lease: place.first().map(|kv| kv.lease),
         ahead: ahead.into_iter().map(|kv| kv.key).collect(),
         is_given_up: !given_up.is_empty(),
-        proven: proven.first().and_then(decode_version),
+        proven: proven.first().and_then(Proven::decode),
         urgent,
+        retry_revision: retry.first().map_or(0, |kv| kv.mod_revision),
         compared: None,
     };
     Ok(Committed { succeeded: result.succeeded, board, proven: proven.pop() })
 }
 
-fn reads(planner: &Planner, given_up: Bytes) -> [RangeRequest; 9] {
+fn reads(planner: &Planner, given_up: Bytes) -> [RangeRequest; 10] {
     let keys = &planner.keys;
     let one = |key| RangeRequest { key, ..RangeRequest::default() };
     let below = |prefix: Bytes| {
@@ -96,6 +97,7 @@ fn reads(planner: &Planner, given_up: Bytes) -> [RangeRequest; 9] {
         one(given_up),
         one(keys.proven()),
         one(keys.urgent()),
+        one(keys.retry()),
     ]
 }
 

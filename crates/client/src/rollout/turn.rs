@@ -110,6 +110,14 @@ impl Held {
         [&self.key, ALIVE].concat().into()
     }
 
+    /// Whether it has stopped the rollout of settings that the `proven` ones have replaced or confirmed, and so guards
+    /// nothing. A mark is about its machine, not about a change.
+    pub(super) fn is_void(&self, proven: Version) -> bool {
+        let is_lost_with_proven = !self.turn.is_alive && proven.is_same_as(self.turn.version);
+        let is_outdated = self.mod_revision <= proven.revision || is_lost_with_proven;
+        !self.is_mark && self.turn.has_stopped() && is_outdated
+    }
+
     /// Whether it has no slot, as a mark and the turn for an urgent change.
     pub(super) fn is_extra(&self) -> bool {
         split(&self.key, TURNS).is_some_and(|(_, slot)| slot.first() == Some(&EXTRA))
@@ -140,7 +148,7 @@ fn split<'k>(key: &'k [u8], kind: &[u8]) -> Option<(&'k [u8], &'k [u8])> {
 }
 
 /// The shared keys of one prefix. They are those of a reporter with an empty name, which none can have.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug)]
 pub(super) struct SharedKeys(Bytes);
 
 impl SharedKeys {
@@ -183,9 +191,36 @@ impl SharedKeys {
     pub(super) fn urgent(&self) -> Bytes {
         self.key(b"urgent", b"")
     }
+
+    pub(super) fn retry(&self) -> Bytes {
+        self.key(b"retry", b"")
+    }
 }
 
-/// The value of the keys `proven` and `urgent`.
+/// The value of the key `proven`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Proven {
+    /// Its revision is one at which the settings were the proven ones.
+    pub(super) version: Version,
+    /// The hash of the settings. A writer may leave it out.
+    pub(super) hash: Option<String>,
+}
+
+impl Proven {
+    pub(super) fn encode(&self) -> String {
+        let Version { revision, keys } = self.version;
+        json!({ "revision": revision, "keys": keys, "hash": self.hash }).to_string()
+    }
+
+    /// `None` if the value is malformed.
+    pub(super) fn decode(kv: &KeyValue) -> Option<Proven> {
+        let value: Value = serde_json::from_slice(&kv.value).ok()?;
+        let hash = value["hash"].as_str().map(str::to_owned);
+        Some(Proven { version: decode_version(kv)?, hash })
+    }
+}
+
+/// The value of the key `urgent`.
 pub(super) fn encode_version(version: Version) -> String {
     json!({ "revision": version.revision, "keys": version.keys }).to_string()
 }

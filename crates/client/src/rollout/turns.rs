@@ -9,7 +9,7 @@ use tokio::sync::watch::Sender;
 use super::demand::{Attempt, Demand, Outcome};
 use super::participant::Participant;
 use super::record::Version;
-use super::reporter::{Reporter, incarnation};
+use super::reporter::{Ending, Reporter, incarnation};
 use crate::client::Client;
 use crate::clock::now;
 use crate::coordination::task::Task;
@@ -17,10 +17,10 @@ use crate::error::Error;
 
 /// Lets only a few reporters of a prefix apply a change at a time, as `quoratectl sync --max-parallel` does.
 ///
-/// [Take](Turns::take) a turn before you apply a change, and pass the outcome both to this and to the [`Reporter`]. A
-/// turn ends only with success. After a failure, and if the program dies or hangs in its turn, no other reporter gets
-/// one until this one has succeeded, or an operator has given up on it. A program that starts again under the same name
-/// continues its turn.
+/// [Take](Turns::take) a turn before you apply a change, and pass the outcome both to this and to the [`Reporter`]. After
+/// a failure, and if the program dies or hangs in its turn, no other reporter gets one until this one has succeeded, the
+/// settings have returned to the proven ones, or an operator has given up on it. A program that starts again under the
+/// same name continues its turn.
 ///
 /// At its start, a program takes no turn. It applies the settings of
 /// [`Client::proven_revision`](crate::Client::proven_revision), and passes that outcome, too.
@@ -53,8 +53,18 @@ impl Turns {
     /// following the prefix while you wait, and replace the future for each new version. That keeps the place in the
     /// queue. If the settings return to those that the program runs, drop the future and call [`Turns::succeeded`].
     pub fn take(&self, version: Version) -> impl Future<Output = ()> + Send + use<> {
+        self.ask(version, false)
+    }
+
+    /// Like [`Turns::take`], for a version that has failed and that the program has reverted. The turn comes only once an
+    /// operator has [asked for a retry](Client::retry_reverted).
+    pub fn take_again(&self, version: Version) -> impl Future<Output = ()> + Send + use<> {
+        self.ask(version, true)
+    }
+
+    fn ask(&self, version: Version, awaits_retry: bool) -> impl Future<Output = ()> + Send + use<> {
         let mut ticket = Ticket { demand: self.demand.clone(), serial: 0 };
-        self.demand.send_modify(|demand| ticket.serial = demand.ask(version));
+        self.demand.send_modify(|demand| ticket.serial = demand.ask(version, awaits_retry));
         async move { ticket.redeem().await }
     }
 
@@ -91,6 +101,16 @@ impl Turns {
     /// Stores the last outcome, and leaves the queue. A turn without a success remains.
     pub async fn close(self) -> Result<(), Error> {
         self.task.finish().await
+    }
+
+    /// Like [`Turns::close`], and frees the turn unless an attempt in it has failed. Call it only if the program no
+    /// longer uses the settings of that turn, and before [`Reporter::leave`].
+    pub async fn leave(self) -> Result<(), Error> {
+        self.demand.send_modify(|demand| {
+            demand.request = None;
+            demand.ending = Some(Ending::Leave);
+        });
+        self.close().await
     }
 }
 

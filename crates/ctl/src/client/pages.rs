@@ -83,6 +83,11 @@ impl<'a> Pages<'a> {
         )
     }
 
+    /// Reads the retained history instead.
+    pub(crate) fn retained(self) -> Self {
+        Self { pages: self.pages.retained(), ..self }
+    }
+
     /// The revision of the pages; 0 before the first page.
     pub(crate) fn revision(&self) -> i64 {
         self.pages.revision()

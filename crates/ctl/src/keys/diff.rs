@@ -14,8 +14,9 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use serde_json::{Value, json};
 use similar::{ChangeTag, TextDiff};
 
-use super::past::{PastPages, Source};
+use super::past::Source;
 use crate::client::Client;
+use crate::client::pages::Pages;
 use crate::client::range::key_range;
 use crate::error::Error;
 use crate::terminal::paint::{self, Paint, counted, harmless, readable};
@@ -109,12 +110,12 @@ impl<'a> Comparison<'a> {
 
 /// The keys at one revision, sorted.
 struct Side<'a> {
-    pages: PastPages<'a>,
+    pages: Pages<'a>,
     page: std::vec::IntoIter<KeyValue>,
 }
 
 impl<'a> Side<'a> {
-    fn new(pages: PastPages<'a>) -> Self {
+    fn new(pages: Pages<'a>) -> Self {
         Self { pages, page: Vec::new().into_iter() }
     }
 

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
-use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_state::RequestError;
 use tonic::Code;
@@ -11,9 +10,6 @@ use crate::client::pages::Pages;
 use crate::client::range::range;
 use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
-
-/// Keys per page of the retained history. Their values fit into a response even if each has 1.5 MiB.
-const PAGE_KEYS: i64 = 1000;
 
 /// Where a revision is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,45 +84,8 @@ impl Source {
     }
 
     /// Reads a range in pages.
-    pub(crate) fn pages(self, client: &Client, request: RangeRequest) -> PastPages<'_> {
-        match self {
-            Source::Store => PastPages::Store(Pages::new(client, request)),
-            Source::Retained => {
-                PastPages::Retained(client, RangeRequest { limit: PAGE_KEYS, ..request })
-            }
-        }
-    }
-}
-
-/// Like [`Pages`], from either source.
-pub(crate) enum PastPages<'a> {
-    Store(Pages<'a>),
-    /// With the request for the next page, whose limit is 0 after the last one.
-    Retained(&'a Client, RangeRequest),
-}
-
-impl PastPages<'_> {
-    pub(crate) fn revision(&self) -> i64 {
-        match self {
-            PastPages::Store(pages) => pages.revision(),
-            PastPages::Retained(_, request) => request.revision,
-        }
-    }
-
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
-        let (client, request) = match self {
-            PastPages::Store(pages) => return pages.next().await,
-            PastPages::Retained(_, request) if request.limit == 0 => return Ok(None),
-            PastPages::Retained(client, request) => (client, request),
-        };
-        let page = Source::Retained.range(client, request, false).await?;
-        if request.revision == 0 {
-            request.revision = page.header.unwrap_or_default().revision;
-        }
-        match page.kvs.last().filter(|_| page.more) {
-            Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
-            None => request.limit = 0,
-        }
-        Ok(Some(page.kvs).filter(|kvs| !kvs.is_empty()))
+    pub(crate) fn pages(self, client: &Client, request: RangeRequest) -> Pages<'_> {
+        let pages = Pages::new(client, request);
+        if self == Source::Retained { pages.retained() } else { pages }
     }
 }
