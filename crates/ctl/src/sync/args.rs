@@ -31,7 +31,7 @@ pub(crate) struct SyncArgs {
     /// Apply a change on at most N machines at a time, and stop at the first failure; implies --report and --latest
     #[arg(long, value_name = "N", value_parser = parse_max_parallel)]
     pub(super) max_parallel: Option<NonZeroUsize>,
-    /// Remove the report on SIGTERM or SIGINT, unless it is a rejection; for machines that come and go
+    /// Remove the report on SIGTERM or SIGINT, and free a turn, unless there was a failure; for machines that come and go
     #[arg(long, requires = "reporting", conflicts_with = "once")]
     pub(super) leave: bool,
     /// Write the current revision, run the command, and exit

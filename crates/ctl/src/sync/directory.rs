@@ -14,6 +14,7 @@ use super::disk::Access;
 use super::files::Files;
 use super::generation::{self, Differences, Generation, Label, Origin};
 use super::link::Link;
+use super::proof::{Fallback, Proof, Standing};
 use super::{disk, volume};
 use crate::client::now;
 use crate::error::at;
@@ -66,23 +67,26 @@ pub(super) struct Directory {
     /// The oldest is first.
     retired: VecDeque<Retired>,
     spares: Vec<Generation>,
+    /// The generation that a trial keeps, beyond its grace period and across restarts.
+    kept: Option<PathBuf>,
 }
 
 impl Directory {
-    /// Takes over `path`. Deletes the generations that earlier processes left, except for the one that is in use.
+    /// Takes over `path`. Deletes the generations that earlier processes left, except for those that are in use.
     pub(super) fn open(path: &Path, layout: Layout, mode: u32, access: Access) -> io::Result<Self> {
         let link = match layout {
             Layout::Link => Link::open(path, access)?,
             Layout::Volume => Link::open_volume(path, disk::directory_mode(mode), access)?,
         };
         let in_use = link.target()?;
+        let kept = Standing::read(&link.store).kept().map(Path::to_owned);
         let entries = fs::read_dir(&link.store).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         for path in entries.map_err(at(&link.store))?.iter().map(fs::DirEntry::path) {
-            if Generation::is_at(&path) && Some(&path) != in_use.as_ref() {
+            if Generation::is_at(&path) && !in_use.iter().chain(&kept).any(|it| *it == path) {
                 generation::delete(&path)?;
             }
         }
-        Ok(Self { link, mode, current: None, retired: VecDeque::new(), spares: Vec::new() })
+        Ok(Self { link, mode, current: None, retired: VecDeque::new(), spares: Vec::new(), kept })
     }
 
     /// The absolute path that readers use.
@@ -95,9 +99,27 @@ impl Directory {
         self.current.is_some()
     }
 
-    /// The revision that this process has last switched to.
-    pub(super) fn revision(&self) -> Option<i64> {
-        Some(Label::of(&self.current.as_ref()?.path)?.revision)
+    /// The label of the generation that this process has last switched to.
+    pub(super) fn label(&self) -> Option<Label> {
+        Label::of(&self.current.as_ref()?.path)
+    }
+
+    /// Records that a turn is about to change the files. If these have the `proof` of the last success, they are kept.
+    pub(super) fn begin_trial(&mut self, proof: Option<Proof>) -> io::Result<()> {
+        let fallback = proof.zip(self.current.as_ref());
+        self.set_standing(&Standing::OnTrial(
+            fallback.map(|(proof, current)| Fallback { proof, generation: current.path.clone() }),
+        ))
+    }
+
+    /// Stores `standing`, and deletes the generation that only the earlier one has kept.
+    pub(super) fn set_standing(&mut self, standing: &Standing) -> io::Result<()> {
+        standing.write(self.store())?;
+        let kept = standing.kept().map(Path::to_owned);
+        let Some(released) = std::mem::replace(&mut self.kept, kept) else { return Ok(()) };
+        let target = self.link.target()?;
+        let mut in_use = self.retired.iter().map(|it| &it.path).chain(&self.kept).chain(&target);
+        if in_use.any(|path| *path == released) { Ok(()) } else { generation::delete(&released) }
     }
 
     /// The label and the paths of the files that readers see, whichever process wrote them; `None` without files.
@@ -107,10 +129,11 @@ impl Directory {
         Ok((!paths.is_empty()).then(|| (Label::of(&target).unwrap_or_default(), paths)))
     }
 
-    /// The label and the contents of the files that an earlier process has left, even if there are none; `None` if the
-    /// directory is new. What is not a readable file is left out.
-    pub(super) fn inherited(&self) -> io::Result<Option<(Label, Contents)>> {
-        let Some(target) = self.link.target()?.filter(|target| disk::is_directory(target)) else {
+    /// The label and the contents of the files that an earlier process has left in the generation `kept`, or else has
+    /// published, even if there are none; `None` without such a generation. What is not a readable file is left out.
+    pub(super) fn inherited(&self, kept: Option<&Path>) -> io::Result<Option<(Label, Contents)>> {
+        let target = kept.map(Path::to_owned).or(self.link.target()?);
+        let Some(target) = target.filter(|target| disk::is_directory(target)) else {
             return Ok(None);
         };
         let read = |path: String| {
@@ -245,6 +268,7 @@ impl Directory {
             return Ok(());
         };
         match retired.generation {
+            _ if self.kept.as_ref() == Some(&retired.path) => {}
             Some(mut spare) if self.spares.len() < SPARES_MAX && spare.is_intact() => {
                 spare.rename("spare")?;
                 self.spares.push(spare);

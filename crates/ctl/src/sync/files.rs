@@ -151,6 +151,12 @@ impl Files {
         )
     }
 
+    /// Replaces all keys with those of `other`.
+    pub(super) fn assign(&mut self, other: &Files) {
+        let keys = other.values.iter().map(|(path, value)| (self.key_of(path), value.clone()));
+        self.replace(keys.collect());
+    }
+
     /// Whether [`Files::replace`] with these sorted keys would change nothing.
     pub(super) fn equals<'k>(&self, keys: impl Iterator<Item = (&'k Bytes, &'k Bytes)>) -> bool {
         let valid = keys.filter_map(|(key, value)| Some((self.path_of(key).ok()?, value)));

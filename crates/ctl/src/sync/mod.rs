@@ -3,10 +3,12 @@
 //! - [`args`]: the command line
 //! - [`syncer`]: the steps of an update
 //! - [`guard`]: keeps an empty prefix from deleting the files
+//! - [`retry`]: when a failed step is tried again
 //! - [`report`]: tells the cluster the outcome
 //! - [`turn`]: waits for the turn of `--max-parallel`
 //! - [`start`]: the settings with which such a machine starts
 //! - [`proof`]: the files with which its command has last succeeded
+//! - [`rejection`]: the files from which it has gone back
 //! - [`source`]: the revisions of the prefix
 //! - [`files`]: maps keys to files
 //! - [`inventory`]: the leases and the version of those keys
@@ -31,7 +33,9 @@ mod inventory;
 mod link;
 mod proof;
 mod provenance;
+mod rejection;
 mod report;
+mod retry;
 mod source;
 mod start;
 mod syncer;
@@ -78,7 +82,8 @@ With --report, a revision counts as applied once its files are written and COMMA
 fail unless the service has accepted the files; a signal alone does not show that.
 
 With --max-parallel, the machines of PREFIX apply a change in turns, and one that fails or dies in its turn stops the \
-rollout. A machine starts with the last proven settings, and so does --once, which takes no turn. COMMAND does not run \
+rollout. If COMMAND fails three times or hangs, the machine goes back to the files of its last success, and runs it with \
+these. A machine starts with the last proven settings, and so does --once, which takes no turn. COMMAND does not run \
 if it has last succeeded with the same files. `quoratectl rollout` shows the turns.
 
   quoratectl sync /app/ /etc/app/config --service --max-parallel=1 -- /usr/local/bin/reload-and-verify-app";
@@ -118,6 +123,7 @@ pub(crate) async fn run(
     let mut syncer = Syncer {
         args,
         client: &client,
+        prefix: &prefix,
         source: Source::new(&client, &prefix, args.is_latest()),
         files: Files::new(&prefix, args.layout().reserved()),
         provenance: Provenance::read(directory.store()),

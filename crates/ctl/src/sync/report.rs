@@ -15,6 +15,17 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// With `--leave`, it waits long enough for an election, because a report that remains fails all later waits.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What a machine does after a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sequel {
+    /// It tries again shortly, so the failure is not final.
+    Retry,
+    /// It keeps its files.
+    Stay,
+    /// It has gone back to the files of its last success.
+    Revert,
+}
+
 /// What tells one report from another. It lacks the output of a command, which may have a time or a temporary path, or
 /// each retry would add a revision.
 #[derive(PartialEq)]
@@ -22,7 +33,7 @@ struct Reported {
     version: Version,
     incarnation: Option<u64>,
     error: Option<String>,
-    is_retrying: bool,
+    sequel: Sequel,
 }
 
 /// The reporter, and what it was last told.
@@ -41,18 +52,21 @@ impl Reports {
         &mut self,
         inventory: &Inventory,
         failure: Option<&Failure>,
-        is_retrying: bool,
+        sequel: Sequel,
     ) {
         let version = inventory.version();
         let error = failure.map(|failure| failure.error.to_string());
-        let reported = Reported { version, incarnation: inventory.incarnation, error, is_retrying };
+        let reported = Reported { version, incarnation: inventory.incarnation, error, sequel };
         if self.last.replace(reported) == self.last {
             return;
         }
-        match failure {
-            None => self.reporter.applied(version),
-            Some(failure) if is_retrying => self.reporter.retrying(version, failure.reason()),
-            Some(failure) => self.reporter.rejected(version, failure.reason()),
+        let Some(reason) = failure.map(Failure::reason) else {
+            return self.reporter.applied(version);
+        };
+        match sequel {
+            Sequel::Retry => self.reporter.retrying(version, reason),
+            Sequel::Stay => self.reporter.rejected(version, reason),
+            Sequel::Revert => self.reporter.reverted(version, reason),
         }
     }
 

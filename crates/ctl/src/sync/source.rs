@@ -133,7 +133,19 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Makes `update`, which [`Source::next`] has just returned, the next one again.
+    /// Like [`Source::next`], but returns all keys, and has no deadline.
+    pub(super) async fn start_over(&mut self, files: &Files) -> Result<Update, Error> {
+        debug_assert!(self.is_latest, "otherwise the watch would resume");
+        self.watcher = None;
+        self.pending.clear();
+        loop {
+            if let Some(update) = self.next(files, now()).await? {
+                return Ok(update);
+            }
+        }
+    }
+
+    /// Makes `update`, which was the last one, the next one again.
     pub(super) fn put_back(&mut self, update: Update) {
         self.pending.push_front(update);
     }

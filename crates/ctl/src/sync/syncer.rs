@@ -1,5 +1,5 @@
 //! Takes each update through its steps: the turn, the guard against an empty state, the check, the switch, the command,
-//! and the report.
+//! and the report. If the command finally fails in a turn, the machine goes back to the files of its last success.
 
 use std::ffi::OsString;
 use std::future::pending;
@@ -20,22 +20,20 @@ use super::files::Files;
 use super::generation::{self, Label};
 use super::guard::{Guard, Objection};
 use super::inventory::Inventory;
-use super::proof::{self, Proof};
+use super::proof::{self, Proof, Standing};
 use super::provenance::Provenance;
-use super::report::{LEAVE_TIMEOUT, Reports};
+use super::rejection::Rejection;
+use super::report::{LEAVE_TIMEOUT, Reports, Sequel};
+use super::retry::Retry;
 use super::source::{Keys, Source, Update};
 use super::start::{Chooser, Origin, Start};
-use super::turn::TurnTaker;
+use super::turn::{Request, TurnTaker};
 use crate::client::{Client, now};
 use crate::error::Error;
 use crate::terminal::paint::{counted, readable};
 
 /// A warning is printed if a command runs longer than this, because it delays the next revision.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(10);
-
-/// The pause before a retry doubles from the minimum to the maximum. A new revision ends it.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// A rejection is final, and so fails a wait, once this many attempts in a row have failed.
 const FAILURES_MAX: u32 = 3;
@@ -54,24 +52,13 @@ enum Event {
     Timer,
 }
 
-/// When a failed step is tried again.
-#[derive(Clone, Copy)]
-struct Retry {
-    at: Option<Instant>,
-    pause: Duration,
-}
-
-impl Retry {
-    const NONE: Retry = Retry { at: None, pause: RETRY_PAUSE_MIN };
-
-    fn after_attempt(self, needs_retry: bool) -> Retry {
-        match needs_retry {
-            true => {
-                Retry { at: Some(now() + self.pause), pause: RETRY_PAUSE_MAX.min(self.pause * 2) }
-            }
-            false => Retry::NONE,
-        }
-    }
+/// The files with which the command has last succeeded.
+struct Success {
+    files: Files,
+    proof: Proof,
+    label: Label,
+    version: Version,
+    provenance: Provenance,
 }
 
 /// How far the directory and the command have followed the updates.
@@ -87,6 +74,14 @@ pub(super) struct Progress {
     is_inherited: bool,
     /// Whether an earlier process has run the check and the command for the last update.
     is_proven: bool,
+    /// Whether the last update has the files of an earlier process's last success.
+    is_last_success: bool,
+    /// Only with `--max-parallel`.
+    last_success: Option<Success>,
+    /// Whether a turn has published other files since that success.
+    is_on_trial: bool,
+    /// Set while the last update has files from which the machine has gone back.
+    rejection: Option<Rejection>,
     /// The version of the published files.
     published: Version,
     /// The revision for which the command has yet to run.
@@ -108,6 +103,7 @@ pub(super) struct Progress {
 pub(super) struct Syncer<'a> {
     pub(super) args: &'a SyncArgs,
     pub(super) client: &'a Client,
+    pub(super) prefix: &'a [u8],
     pub(super) source: Source<'a>,
     pub(super) files: Files,
     pub(super) directory: Directory,
@@ -122,10 +118,9 @@ pub(super) struct Syncer<'a> {
 impl Syncer<'_> {
     /// Publishes the current revision, or with `--max-parallel` the last proven one, and runs the command.
     pub(super) async fn once(&mut self) -> Result<(), Error> {
-        let newest = self.source.current().await?;
         if self.args.max_parallel.is_none() {
-            self.apply(newest);
-        } else if Box::pin(self.apply_start(&newest)).await? != Origin::Newest {
+            self.apply(self.source.current().await?);
+        } else if self.apply_start().await? != Origin::Newest {
             eprintln!(
                 "The newest settings are left out, because no rollout has proven them yet. `quoratectl rollout PREFIX \
                  --all-at-once` overrules that."
@@ -153,17 +148,22 @@ impl Syncer<'_> {
             // The check comes first, because the next revision shares the unchanged files.
             let needs_reload = drift_check.run(&mut self.directory, &self.files)?;
             if needs_reload {
-                self.progress.unannounced = self.directory.revision();
+                self.progress.unannounced = self.directory.label().map(|label| label.revision);
             }
             let is_due = needs_reload || retry.at.is_some_and(|time| time <= now());
             let has_turn = matches!(event, Event::Turn);
             match event {
                 Event::Update(update) => {
                     self.apply(update);
-                    retry.pause = RETRY_PAUSE_MIN;
+                    retry.reset_pause();
                 }
                 Event::Timer if !is_due => continue,
                 Event::Timer | Event::Turn => {}
+            }
+            let is_over = |it: &mut Rejection| has_turn || it.proof != Proof::of(&self.files);
+            if self.progress.rejection.take_if(is_over).is_some() {
+                Rejection::delete(self.directory.store())?;
+                retry.reset_pause();
             }
             retry = match self.needs_turn() && !has_turn {
                 true => self.await_turn(retry, is_due).await?,
@@ -177,36 +177,33 @@ impl Syncer<'_> {
 
     /// Applies the last proven settings, without a turn. Newer ones follow after a success or a final failure.
     async fn start(&mut self) -> Result<Retry, Error> {
-        let newest = loop {
-            if let Some(update) = self.source.next(&self.files, now() + RETRY_PAUSE_MAX).await? {
-                break update;
-            }
-        };
-        let origin = self.apply_start(&newest).await?;
+        self.apply_start().await?;
         let mut retry = Retry::NONE.after_attempt(self.advance().await?);
-        while let Some(time) = retry.at.filter(|_| self.is_retrying(self.progress.failures)) {
+        while let Some(time) = retry.at.filter(|_| self.is_retrying()) {
             sleep_until(time.into()).await;
             retry = retry.after_attempt(self.advance().await?);
         }
-        if origin != Origin::Newest {
-            self.source.put_back(newest);
-        }
+        self.progress.rejection = Rejection::read(self.directory.store());
         Ok(retry)
     }
 
     /// Makes the settings with which `--max-parallel` starts the last update.
-    async fn apply_start(&mut self, newest: &Update) -> Result<Origin, Error> {
+    async fn apply_start(&mut self) -> Result<Origin, Error> {
         let chooser = Chooser {
             client: self.client,
-            source: &self.source,
+            prefix: self.prefix,
             directory: &self.directory,
             files: &self.files,
             is_once: self.args.once,
         };
-        let Start { update, origin, is_proven } = chooser.choose(newest).await?;
+        let Start { update, origin, is_proven, is_last_success } = match &mut self.turns {
+            Some(turns) => Box::pin(chooser.with_turns(&mut self.source, turns)).await?,
+            None => Box::pin(chooser.without_turns(&self.source)).await?,
+        };
         self.apply(update);
         self.progress.is_inherited = origin == Origin::Directory;
         self.progress.is_proven = is_proven;
+        self.progress.is_last_success = is_last_success;
         Ok(origin)
     }
 
@@ -221,23 +218,26 @@ impl Syncer<'_> {
             // A turn that came now could not be used.
             self.turns.iter_mut().for_each(TurnTaker::withdraw);
             self.announce().await?;
+            if self.sequel(self.progress.command_failures) == Sequel::Stay {
+                Box::pin(self.go_back()).await?;
+            }
             retry = retry.after_attempt(self.progress.unannounced.is_some());
         } else if is_due {
             retry.at = None;
         }
-        let is_retrying = self.is_retrying(self.progress.command_failures);
+        if self.progress.rejection.is_some() {
+            self.report(Sequel::Revert);
+            return Ok(retry);
+        }
+        let sequel = self.sequel(self.progress.command_failures);
         let turns = self.turns.as_mut().expect("only a machine with turns needs one");
         if reruns {
-            turns.conclude(
-                self.progress.published,
-                self.progress.command_failure.as_ref(),
-                is_retrying,
-            );
+            turns.conclude(self.progress.published, self.progress.command_failure.as_ref(), sequel);
         }
         // A machine that has failed gets changes first. So one that has only stumbled after a repair must not ask yet.
-        match is_retrying && !turns.is_on_trial() {
+        match sequel == Sequel::Retry && !turns.is_on_trial() {
             true => turns.withdraw(),
-            false => turns.request(self.progress.inventory.version()),
+            false => turns.request(Request::Change(self.progress.inventory.version())),
         }
         Ok(retry)
     }
@@ -257,29 +257,90 @@ impl Syncer<'_> {
         }
         self.progress.refusal = refusal;
         self.announce().await?;
-        let needs_retry = needs_retry || self.progress.unannounced.is_some();
+        let has_failed = needs_retry || self.progress.unannounced.is_some();
         self.progress.failures =
-            if needs_retry { self.progress.failures.saturating_add(1) } else { 0 };
-        self.report();
+            if has_failed { self.progress.failures.saturating_add(1) } else { 0 };
+        let mut sequel = self.sequel(self.progress.failures);
+        if sequel == Sequel::Stay {
+            sequel = Box::pin(self.go_back()).await?;
+        }
+        self.report(sequel);
         if is_first {
             self.directory.add_spare(&self.files)?;
         }
-        Ok(needs_retry)
+        Ok(needs_retry || self.progress.unannounced.is_some())
     }
 
-    /// Whether the last of that many `failures` in a row is not final yet. In a turn a hang is, because all others wait.
-    fn is_retrying(&self, failures: u32) -> bool {
+    /// If the command has failed in a trial, returns to the files of the last success, and runs it with these.
+    async fn go_back(&mut self) -> Result<Sequel, Error> {
+        let Progress {
+            command_failure: Some(failure),
+            last_success: Some(_),
+            is_on_trial: true,
+            ..
+        } = &self.progress
+        else {
+            return Ok(Sequel::Stay);
+        };
+        // A later update that the directory does not have yet still gets its chance.
+        let has_last_update = self.files.changed().is_empty();
+        let rejection = has_last_update.then(|| Rejection::new(Proof::of(&self.files), failure));
+        if let Some(rejection) = &rejection {
+            rejection.write(self.directory.store())?;
+            // A wait ends with the final report, and should be able to say whether the service is back.
+            self.report(Sequel::Retry);
+            self.progress.failures = 0;
+        }
+        self.progress.unannounced = self.restore_last_success()?;
+        self.progress.command_failures = 0;
+        self.announce().await?;
+        self.progress.rejection = rejection;
+        Ok(if has_last_update { Sequel::Revert } else { Sequel::Stay })
+    }
+
+    /// Switches from the files of a trial to those of the last success. Returns their revision; `None` without these.
+    fn restore_last_success(&mut self) -> Result<Option<i64>, Error> {
+        let Progress { last_success: Some(success), is_on_trial: true, .. } = &self.progress else {
+            return Ok(None);
+        };
+        let Success { label, version, provenance, .. } = *success;
+        eprintln!("Warning: going back to the files of revision {}", label.revision);
+        let newest = self.files.clone();
+        self.files.assign(&success.files);
+        let changed = self.files.changed().len();
+        if let Some(staged) = self.directory.stage(label, &self.files)? {
+            self.directory.switch(staged, &mut self.files)?;
+        }
+        self.files.assign(&newest);
+        self.provenance.set(provenance, self.directory.store())?;
+        self.progress.published = version;
+        self.progress.is_on_trial = false;
+        self.print_switch(label.revision, changed, "restored")?;
+        Ok(Some(label.revision))
+    }
+
+    /// Whether the last of that many `failures` in a row is final. In a turn a hang is, because all others wait.
+    fn sequel(&self, failures: u32) -> Sequel {
         let Progress { refusal, command_failure, .. } = &self.progress;
         let has_hung = refusal.iter().chain(command_failure).any(Failure::is_timeout);
-        (1..FAILURES_MAX).contains(&failures) && !(has_hung && self.turns.is_some())
+        let is_retrying =
+            (1..FAILURES_MAX).contains(&failures) && !(has_hung && self.turns.is_some());
+        if is_retrying { Sequel::Retry } else { Sequel::Stay }
+    }
+
+    fn is_retrying(&self) -> bool {
+        self.sequel(self.progress.failures) == Sequel::Retry
     }
 
     /// Passes on the outcome of the last update.
-    fn report(&mut self) {
-        let is_retrying = self.is_retrying(self.progress.failures);
+    fn report(&mut self, sequel: Sequel) {
         let Progress { inventory, refusal, command_failure, skipped, is_inherited, .. } =
             &self.progress;
-        let failure = refusal.as_ref().or(command_failure.as_ref());
+        let rejection = self.progress.rejection.as_ref().zip(self.directory.label());
+        let reverted =
+            rejection.map(|(it, label)| it.failure(label.revision, command_failure.is_some()));
+        debug_assert_eq!(reverted.is_some(), sequel == Sequel::Revert);
+        let failure = reverted.as_ref().or(refusal.as_ref()).or(command_failure.as_ref());
         // If the cluster was restored after this update was read, the next update replaces it.
         if inventory.incarnation.zip(self.source.incarnation()).is_some_and(|(old, new)| old != new)
         {
@@ -287,18 +348,25 @@ impl Syncer<'_> {
         }
         // A skipped key does not keep the turn, because the command has accepted the files without it.
         if let Some(turns) = &mut self.turns {
-            turns.conclude(inventory.version(), failure, is_retrying);
+            turns.conclude(inventory.version(), failure, sequel);
+            if sequel == Sequel::Revert {
+                turns.request(Request::Retry(inventory.version()));
+            }
         }
         if let Some(reports) = self.reports.as_mut().filter(|_| !is_inherited) {
-            reports.report(inventory, failure.or(skipped.as_ref()), is_retrying);
+            reports.report(inventory, failure.or(skipped.as_ref()), sequel);
         }
     }
 
-    /// Reports that `sync` exits, and why if `error` is the cause.
-    pub(super) async fn close(self, error: Option<&Error>) {
+    /// Reports that `sync` exits, and why if `error` is the cause. An orderly stop first ends a trial. It does not run the
+    /// command, which could start a service that is being stopped. The next start does.
+    pub(super) async fn close(mut self, error: Option<&Error>) {
+        let warn =
+            |error: &Error| eprintln!("Warning: cannot go back to the earlier files: {error}");
+        let is_orderly = error.is_none() && self.restore_last_success().inspect_err(warn).is_ok();
         if let Some(turns) = self.turns {
             // A turn that remains after a success stops the rollout, so wait as long as for leaving.
-            timeout(LEAVE_TIMEOUT, turns.close()).await.ok();
+            timeout(LEAVE_TIMEOUT, turns.close(is_orderly && self.args.leave)).await.ok();
         }
         if let Some(reports) = self.reports {
             reports.close(self.progress.inventory.version(), error, self.args.leave).await;
@@ -334,11 +402,12 @@ impl Syncer<'_> {
         let is_watched = matches!(update.keys, Keys::Changed(_));
         self.progress.label = update.label;
         // In a turn, a busy prefix must not keep a failure from becoming final, or no wait would end.
-        if self.turns.is_none() || !self.is_retrying(self.progress.failures) {
+        if self.turns.is_none() || !self.is_retrying() {
             self.progress.failures = 0;
         }
         self.progress.is_inherited = false;
         self.progress.is_proven = false;
+        self.progress.is_last_success = false;
         self.progress.is_continuous &= is_watched;
         self.progress.is_forced = is_watched && !self.args.is_latest();
         self.progress.inventory.apply(&update);
@@ -375,10 +444,7 @@ impl Syncer<'_> {
                     generation::delete(&staged.path)?;
                     return Ok(Err(Refusal::Check(error)));
                 }
-                match self.turns.as_ref().is_some_and(TurnTaker::is_on_trial) {
-                    true => proof::begin_trial(self.directory.store())?,
-                    false => Proof::revoke(self.directory.store())?,
-                }
+                self.prepare_switch()?;
             }
             self.directory.switch(staged, &mut self.files)?;
         }
@@ -392,17 +458,51 @@ impl Syncer<'_> {
         }
         self.progress.published = self.progress.inventory.version();
         self.progress.is_continuous = true;
+        if std::mem::take(&mut self.progress.is_last_success) {
+            self.note_success();
+        }
         if std::mem::take(&mut self.progress.is_forced) || is_new {
             self.progress.unannounced = (!self.progress.is_proven).then_some(revision);
-            if self.is_json {
-                writeln!(self.out, "{}", json!({ "revision": revision, "changed": changed }))?;
-            } else {
-                let verb = if is_first { "written" } else { "changed" };
-                writeln!(self.out, "Revision {revision}: {} {verb}", counted(changed, "file"))?;
-            }
-            self.out.flush()?;
+            self.print_switch(revision, changed, if is_first { "written" } else { "changed" })?;
         }
         Ok(Ok(()))
+    }
+
+    /// Records that the service is about to see files for which the command has to run.
+    fn prepare_switch(&mut self) -> Result<(), Error> {
+        if self.turns.as_ref().is_some_and(TurnTaker::is_on_trial) {
+            let last_success = self.progress.last_success.as_ref().map(|success| success.proof);
+            if !self.progress.is_on_trial {
+                self.directory.begin_trial(last_success)?;
+            }
+            self.progress.is_on_trial = last_success != Some(Proof::of(&self.files));
+        } else if self.progress.is_last_success {
+            proof::revoke(self.directory.store())?;
+        } else {
+            self.directory.set_standing(&Standing::Unknown)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the published files those of the last success, and returns their proof.
+    fn note_success(&mut self) -> Proof {
+        let files = self.files.as_published().into_owned();
+        let proof = Proof::of(&files);
+        let label = self.directory.label().unwrap_or_default();
+        let version = self.progress.published;
+        self.progress.last_success =
+            Some(Success { files, proof, label, version, provenance: self.provenance });
+        self.progress.is_on_trial = false;
+        proof
+    }
+
+    fn print_switch(&mut self, revision: i64, changed: usize, verb: &str) -> Result<(), Error> {
+        if self.is_json {
+            writeln!(self.out, "{}", json!({ "revision": revision, "changed": changed }))?;
+        } else {
+            writeln!(self.out, "Revision {revision}: {} {verb}", counted(changed, "file"))?;
+        }
+        Ok(self.out.flush()?)
     }
 
     async fn guard_files(&mut self) -> Result<Option<Objection>, Error> {
@@ -435,7 +535,8 @@ impl Syncer<'_> {
             self.progress.command_failures = 0;
             return Ok(());
         };
-        let sequel = if self.args.is_latest() { "; it will be retried" } else { "" };
+        let is_retried = self.args.is_latest() && !self.progress.is_on_trial;
+        let sequel = if is_retried { "; it will be retried" } else { "" };
         eprintln!("Warning: {error}{sequel}");
         self.progress.command_failures = self.progress.command_failures.saturating_add(1);
         self.progress.unannounced = self.args.is_latest().then_some(revision);
@@ -443,11 +544,12 @@ impl Syncer<'_> {
     }
 
     /// Runs the command for the published files. The outer error is fatal.
-    async fn run_command(&self, revision: i64) -> Result<Result<(), Failure>, Error> {
-        Proof::revoke(self.directory.store())?;
+    async fn run_command(&mut self, revision: i64) -> Result<Result<(), Failure>, Error> {
+        proof::revoke(self.directory.store())?;
         let result = self.run(&self.args.command, revision, self.directory.path()).await;
         if result.is_ok() && self.args.max_parallel.is_some() {
-            Proof::of(&self.files.as_published()).write(self.directory.store())?;
+            let proof = self.note_success();
+            self.directory.set_standing(&Standing::Succeeded(proof))?;
         }
         Ok(result)
     }

@@ -8,12 +8,21 @@ use futures_util::future::BoxFuture;
 use quorate_client::rollout::{Turns, Version};
 
 use super::command::Failure;
+use super::report::Sequel;
+
+/// What a machine asks a turn for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Request {
+    Change(Version),
+    /// A version from which it has gone back.
+    Retry(Version),
+}
 
 /// This machine's part in the rollouts.
 pub(super) struct TurnTaker {
     turns: Turns,
-    /// The version that waits for its turn.
-    request: Option<(Version, BoxFuture<'static, ()>)>,
+    /// What waits for its turn.
+    request: Option<(Request, BoxFuture<'static, ()>)>,
     /// Whether it has had a turn since its last success.
     is_on_trial: bool,
 }
@@ -27,11 +36,16 @@ impl TurnTaker {
         self.is_on_trial
     }
 
-    /// Asks for a turn for `version`, instead of any other.
-    pub(super) fn request(&mut self, version: Version) {
-        if self.request.as_ref().is_none_or(|(requested, _)| *requested != version) {
-            self.request = Some((version, self.turns.take(version).boxed()));
+    /// Asks for a turn for `request`, instead of any other.
+    pub(super) fn request(&mut self, request: Request) {
+        if self.request.as_ref().is_some_and(|(pending, _)| *pending == request) {
+            return;
         }
+        let turn = match request {
+            Request::Change(version) => self.turns.take(version).boxed(),
+            Request::Retry(version) => self.turns.take_again(version).boxed(),
+        };
+        self.request = Some((request, turn));
     }
 
     pub(super) fn withdraw(&mut self) {
@@ -47,26 +61,23 @@ impl TurnTaker {
     }
 
     /// Passes on the outcome of an attempt at `version`.
-    pub(super) fn conclude(
-        &mut self,
-        version: Version,
-        failure: Option<&Failure>,
-        is_retrying: bool,
-    ) {
+    pub(super) fn conclude(&mut self, version: Version, failure: Option<&Failure>, sequel: Sequel) {
         match failure {
             None => {
                 self.is_on_trial = false;
                 self.turns.succeeded(version);
             }
-            Some(failure) if is_retrying => self.turns.retrying(version, failure.reason()),
+            Some(failure) if sequel == Sequel::Retry => {
+                self.turns.retrying(version, failure.reason())
+            }
             Some(failure) => self.turns.failed(version, failure.reason()),
         }
     }
 
-    /// Stores the last outcome.
-    pub(super) async fn close(mut self) {
+    /// Stores the last outcome. A machine that `leaves` also frees its turn, unless an attempt in it has failed.
+    pub(super) async fn close(mut self, leaves: bool) {
         self.withdraw();
         // After an error, the turn remains, which is the safe side.
-        self.turns.close().await.ok();
+        if leaves { self.turns.leave().await } else { self.turns.close().await }.ok();
     }
 }
