@@ -1,17 +1,18 @@
 //! What `import`, `copy` and `undo` do with their plan: confirm it, write it, and wait for the reporters.
 
 use std::io::Write;
+use std::ops::RangeInclusive;
 
 use clap::Args;
 
 use super::batches::{Batches, Failure, conflict};
 use super::plan::{Goal, Plan, is_compacted};
-use super::revert::{Change, UndoOnFailureArgs};
+use super::revert::UndoOnFailureArgs;
 use crate::client::{Client, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::keys::preview::PreviewArgs;
-use crate::keys::rollout::{Scope, WaitArgs, Written};
+use crate::keys::rollout::{Change, Scope, WaitArgs, Written};
 use crate::print::Format;
 use crate::terminal::confirm_changes;
 use crate::terminal::paint::{counted, readable};
@@ -45,15 +46,19 @@ pub(super) fn connect(command: &str, flags: &GlobalFlags) -> Result<Client, Erro
 pub(super) enum Applied<'p> {
     DryRun,
     Nothing(&'p Plan),
-    Changes(&'p Plan, Written),
+    /// With the revisions from the first write to the last.
+    Changes(&'p Plan, RangeInclusive<i64>),
 }
 
 impl Applied<'_> {
     pub(super) async fn wait(&self, wait: &WaitArgs, client: &Client) -> Result<(), Error> {
-        match *self {
+        match self {
             Applied::DryRun => Ok(()),
             Applied::Nothing(plan) => wait.for_keys(client, plan.all_keys(), None).await,
-            Applied::Changes(plan, written) => {
+            Applied::Changes(plan, revisions) => {
+                let last = *revisions.end();
+                let is_single = *revisions.start() == last;
+                let written = if is_single { Written::As(last) } else { Written::UpTo(last) };
                 let all = Scope::of_keys(plan.all_keys());
                 wait.for_changes(client, plan.changed_keys(), &all, written).await
             }
@@ -66,11 +71,11 @@ impl Applied<'_> {
         client: &Client,
         flags: &GlobalFlags,
     ) -> Result<(), Error> {
-        let waited = self.wait(&args.wait(), client).await;
-        let Applied::Changes(plan, Written::As(revision) | Written::UpTo(revision)) = *self else {
-            return waited;
-        };
-        args.conclude(waited, Change { differences: &plan.changes, revision }, client, flags).await
+        let wait = args.wait();
+        let waiting = Box::pin(self.wait(&wait, client));
+        let Applied::Changes(plan, revisions) = self else { return waiting.await };
+        let change = Change { differences: &plan.changes, revisions: revisions.clone() };
+        args.supervise(waiting, change, client, flags).await
     }
 }
 
@@ -103,13 +108,14 @@ impl ApplyArgs {
             Some(goal) => Box::pin(self.write_unless_outdated(client, plan, goal)).await,
             None => batches.apply(client).await,
         };
-        let revision = written.map_err(|failure| match failure {
+        let revisions = written.map_err(|failure| match failure {
             Failure::Outdated => {
                 batches.print_failure(0, 0);
                 conflict()
             }
             Failure::Other(error) => error,
         })?;
+        let revision = *revisions.end();
         writeln!(out, "Applied {}", counted(plan.changes.len(), "change"))?;
         out.flush()?;
         match batches.count() {
@@ -119,9 +125,7 @@ impl ApplyArgs {
         if let Some(goal) = unguarded {
             verify(client, goal, revision).await?;
         }
-        let written =
-            if batches.count() == 1 { Written::As(revision) } else { Written::UpTo(revision) };
-        Ok(Applied::Changes(plan, written))
+        Ok(Applied::Changes(plan, revisions))
     }
 
     /// Writes a plan that the cluster cannot guard completely. Compares once more just before, which covers the time
@@ -131,7 +135,7 @@ impl ApplyArgs {
         client: &Client,
         shown: &Plan,
         goal: &Goal,
-    ) -> Result<i64, Failure> {
+    ) -> Result<RangeInclusive<i64>, Failure> {
         for attempt in 0..=RANGE_ATTEMPTS_MAX {
             let mut plan = goal.plan(client).await.map_err(Failure::Other)?;
             if !plan.existing().eq(shown.existing()) {

@@ -7,6 +7,7 @@
 //! compares the keys again just before and after it writes.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -216,9 +217,10 @@ impl Batches {
         })
     }
 
-    /// Applies all changes, and returns the last revision.
-    pub(super) async fn apply(&self, client: &Client) -> Result<i64, Failure> {
+    /// Applies all changes, and returns the revisions from the first to the last.
+    pub(super) async fn apply(&self, client: &Client) -> Result<RangeInclusive<i64>, Failure> {
         let mut applied = 0;
+        let mut first = None;
         let mut revision = 0;
         for batch in self.iter() {
             let guards = if applied == 0 { &self.guards[..] } else { &[] };
@@ -234,6 +236,7 @@ impl Batches {
                 Ok(ImportResponse { succeeded: true, header }) => {
                     applied += batch.len();
                     revision = header.unwrap_or_default().revision;
+                    first.get_or_insert(revision);
                     continue;
                 }
                 Ok(_) if applied == 0 => return Err(Failure::Outdated),
@@ -243,7 +246,7 @@ impl Batches {
             self.print_failure(applied, uncertain);
             return Err(Failure::Other(error));
         }
-        Ok(revision)
+        Ok(first.unwrap_or(revision)..=revision)
     }
 
     /// Prints [`Batches::report`], and what to do.

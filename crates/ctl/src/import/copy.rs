@@ -80,5 +80,5 @@ pub(crate) async fn run(
     plan.show(args.apply.preview.hides_values(), out)?;
     args.leases.check(plan.existing())?;
     let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
-    applied.wait_or_undo(&args.undo, &client, flags).await
+    applied.wait_or_undo(&args.undo.keys_only(args.apply.preview.keys_only), &client, flags).await
 }

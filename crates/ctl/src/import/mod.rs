@@ -117,7 +117,7 @@ pub(crate) async fn import(
     args.leases.check(plan.existing())?;
     args.settle(Vec::from_iter(shapes.contradictions(&client, &goal, &plan).await?))?;
     let applied = args.apply.apply(&client, &plan, Some(&goal), out).await?;
-    applied.wait_or_undo(&args.undo, &client, flags).await
+    applied.wait_or_undo(&args.undo.keys_only(args.apply.preview.keys_only), &client, flags).await
 }
 
 impl ImportArgs {

@@ -1,4 +1,5 @@
-//! `--undo-on-failure`: takes a command's own change back if its wait fails by a rejection.
+//! `--undo-on-failure`: takes a command's own change back if its wait fails by a rejection, and it is the only change
+//! since the settings that all reporters last ran.
 //!
 //! The command keeps the earlier values, because a long rollout can outlast the history. Like `undo`, this reverts all
 //! keys or none: a mix with another writer's change would be settings that neither has chosen. Only deleted keys that had
@@ -18,7 +19,7 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::keys::diff::Difference;
 use crate::keys::message;
-use crate::keys::rollout::WaitArgs;
+use crate::keys::rollout::{Baseline, Change, WaitArgs};
 use crate::terminal::paint::{counted, readable};
 
 /// The flags of the commands that write and wait, except for `undo`.
@@ -26,17 +27,9 @@ use crate::terminal::paint::{counted, readable};
 pub(crate) struct UndoOnFailureArgs {
     #[command(flatten)]
     wait: WaitArgs,
-    /// Wait, and take the change back if a reporter rejects it or dies in its turn; still exits with 78
+    /// Wait, and take the change back if a reporter rejects it or dies in its turn, unless there are other changes; still exits with 78
     #[arg(long, group = "waiting")]
     undo_on_failure: bool,
-}
-
-/// What a command has written.
-pub(crate) struct Change<'a> {
-    /// The new states need only their keys and values.
-    pub(crate) differences: &'a [Difference],
-    /// The last revision of the command.
-    pub(crate) revision: i64,
 }
 
 impl UndoOnFailureArgs {
@@ -50,18 +43,25 @@ impl UndoOnFailureArgs {
         if self.undo_on_failure { self.wait.undoing() } else { self.wait.clone() }
     }
 
-    /// Passes on the result of the wait for `change`. If that was rejected, first undoes it and waits again.
-    pub(crate) async fn conclude(
+    /// These flags for a command that may have `--keys-only`.
+    pub(crate) fn keys_only(&self, is_keys_only: bool) -> UndoOnFailureArgs {
+        UndoOnFailureArgs { wait: self.wait.keys_only(is_keys_only), ..*self }
+    }
+
+    /// Passes on the result of the `wait` for `change`. If that was rejected, first undoes it and waits again.
+    pub(crate) async fn supervise(
         &self,
-        waited: Result<(), Error>,
+        wait: impl Future<Output = Result<(), Error>>,
         change: Change<'_>,
         client: &Client,
         flags: &GlobalFlags,
     ) -> Result<(), Error> {
-        let (text, hint, is_rejected) = match waited {
-            Err(Error::NotApplied { text, hint, is_rejected }) if self.undo_on_failure => {
-                (text, hint, is_rejected)
-            }
+        if !self.undo_on_failure {
+            return wait.await;
+        }
+        let baseline = Box::pin(Baseline::read(client, &change)).await;
+        let (text, hint, is_rejected) = match wait.await {
+            Err(Error::NotApplied { text, hint, is_rejected }) => (text, hint, is_rejected),
             waited => return waited,
         };
         if !is_rejected {
@@ -69,6 +69,15 @@ impl UndoOnFailureArgs {
                 "{hint}\nThe change was not undone. Only a rejection of it, or a death in a turn with it, causes that, and not on \
                  a machine that was given up on."
             );
+            return Err(Error::NotApplied { text, hint, is_rejected });
+        }
+        let objection = async { baseline?.objection(client, &change).await };
+        let objection = Box::pin(objection).await.unwrap_or_else(|error| {
+            Some(format!("it is unknown whether it is the only change: {}", Error::from(error)))
+        });
+        if let Some(objection) = objection {
+            let hint =
+                format!("{hint}\nThe change was not undone, because {objection}.\n{HISTORY_HINT}");
             return Err(Error::NotApplied { text, hint, is_rejected });
         }
         eprintln!("{hint}\nUndoing the change");
@@ -103,7 +112,7 @@ async fn revert(
     change: &Change<'_>,
     flags: &GlobalFlags,
 ) -> Result<Option<(Plan, i64)>, Error> {
-    let flags = &message::for_undo(client, flags, change.revision).await;
+    let flags = &message::for_undo(client, flags, *change.revisions.end()).await;
     let client = &client.with_flags(flags)?;
     let plan = reverse(client, change).await?;
     if plan.changes.is_empty() {
@@ -120,7 +129,7 @@ async fn revert(
     let sizes = sizes.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
     let client = client.with_flags(&with_room_for(&sizes, flags))?;
     match Batches::new(&client, &plan, false).await?.apply(&client).await {
-        Ok(revision) => Ok(Some((plan, revision))),
+        Ok(revisions) => Ok(Some((plan, *revisions.end()))),
         Err(Failure::Outdated) => Err(conflict()),
         Err(Failure::Other(error)) => Err(error),
     }
@@ -157,7 +166,7 @@ async fn reverse(client: &Client, change: &Change<'_>) -> Result<Plan, Error> {
         if difference.new.is_none() && difference.old.as_ref().is_some_and(|old| old.lease != 0) {
             eprintln!("Left alone because of a lease: {}", readable(difference.key()));
         } else if value(&now) != value(&difference.new)
-            || now.as_ref().is_some_and(|kv| kv.mod_revision > change.revision)
+            || now.as_ref().is_some_and(|kv| kv.mod_revision > *change.revisions.end())
         {
             foreign.push(difference.key());
         } else {

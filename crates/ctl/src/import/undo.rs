@@ -65,7 +65,8 @@ pub(crate) async fn run(
     let restored = plan.changes.iter().flat_map(|change| &change.new);
     let restored = restored.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
     let client = connect("undo", &with_room_for(&restored, flags))?;
-    args.apply.apply(&client, &plan, None, out).await?.wait(&args.wait, &client).await
+    let applied = args.apply.apply(&client, &plan, None, out).await?;
+    applied.wait(&args.wait.keys_only(args.apply.preview.keys_only), &client).await
 }
 
 /// The changes that lead from the revision to the one before it.

@@ -24,9 +24,10 @@ use crate::client::{Client, client_and_format};
 use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::import::revert::UndoOnFailureArgs;
 use crate::keys::diff::Difference;
 use crate::keys::leased::LeaseArgs;
+use crate::keys::rollout::Change;
 use crate::print::Output;
 use crate::terminal::paint::readable;
 
@@ -96,8 +97,10 @@ pub(crate) async fn run(
             printer(format, flags, out).print(&Output::Put(&saved))?;
             out.flush()?;
             let revision = saved.header.unwrap_or_default().revision;
-            let waited = args.undo.wait().for_revision(&client, [request.key], revision).await;
-            args.undo.conclude(waited, Change { differences, revision }, &client, flags).await
+            let wait = args.undo.wait();
+            let waiting = Box::pin(wait.for_revision(&client, [request.key], revision));
+            let change = Change { differences, revisions: revision..=revision };
+            args.undo.supervise(waiting, change, &client, flags).await
         }
         Ok(None) => Err(Error::General(format!(
             "another client has changed {} meanwhile, so nothing was saved; your text is in {}",

@@ -23,11 +23,12 @@ use crate::commands::printer;
 use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_int};
 use crate::go;
-use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::import::revert::UndoOnFailureArgs;
 use crate::keys::diff::Difference;
 use crate::keys::moment::revision_at;
 use crate::keys::past::Source;
 use crate::keys::path::warn_of_deleted_siblings;
+use crate::keys::rollout::Change;
 use crate::keys::time::Time;
 use crate::print::{Format, Output};
 
@@ -206,11 +207,11 @@ pub(crate) async fn put(
     printer(format, flags, out).print(&Output::Put(&response))?;
     out.flush()?;
     let revision = response.header.unwrap_or_default().revision;
-    let waited = wait.for_revision(&client, [request.key.clone()], revision).await;
+    let waiting = Box::pin(wait.for_revision(&client, [request.key.clone()], revision));
     let written = KeyValue { key: request.key, value: request.value, ..KeyValue::default() };
     let new = if request.ignore_value { old.clone() } else { Some(written) };
-    let change = Change { differences: &[Difference { old, new }], revision };
-    args.undo.conclude(waited, change, &client, flags).await
+    let change = Change { differences: &[Difference { old, new }], revisions: revision..=revision };
+    args.undo.supervise(waiting, change, &client, flags).await
 }
 
 /// Runs `del`.
@@ -244,11 +245,12 @@ pub(crate) async fn del(
     printer(format, flags, out).print(&Output::Delete(&response))?;
     out.flush()?;
     let revision = response.header.filter(|_| response.deleted > 0).map(|header| header.revision);
-    let waited = wait.for_deletion(&client, &request, revision).await;
-    let Some(revision) = revision else { return waited };
+    let waiting = Box::pin(wait.for_deletion(&client, &request, revision));
+    let Some(revision) = revision else { return waiting.await };
     let differences =
         Vec::from_iter(deleted.into_iter().map(|old| Difference { old: Some(old), new: None }));
-    args.undo.conclude(waited, Change { differences: &differences, revision }, &client, flags).await
+    let change = Change { differences: &differences, revisions: revision..=revision };
+    args.undo.supervise(waiting, change, &client, flags).await
 }
 
 /// Runs `compaction`.

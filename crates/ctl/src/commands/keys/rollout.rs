@@ -32,8 +32,10 @@ and its command has exited with 0. One that is gone stays in the list until it r
 `import`, `put`, `del`, `edit`, `copy`, `undo` and `rollback` wait for the reporters with --wait.
 
 With `sync --max-parallel`, a machine that fails or dies in its turn stops the rollout, until it succeeds with a later \
-change. --give-up passes the same settings on to the next machine, so undo bad ones first. It forgets a machine that \
-is gone; the failures of one that still runs stop nothing until it succeeds again. --all-at-once overrules the turns for the current settings only.
+change, or the settings equal the proven ones again. One that has gone back to its earlier files tries the same settings \
+again only with --retry. --give-up passes the same settings on to the next machine, so undo bad ones first. It forgets a \
+machine that is gone; the failures of one that still runs stop nothing until it succeeds again. --all-at-once overrules \
+the turns for the current settings only.
 
   quoratectl rollout /app/
   quoratectl rollout /app/ --forget=web3
@@ -53,12 +55,18 @@ pub(crate) struct RolloutArgs {
     /// Remove all reporters that are gone
     #[arg(long)]
     forget_gone: bool,
+    /// Let the machines that have gone back to their earlier files try the current settings again
+    #[arg(long)]
+    retry: bool,
     /// Free the turn of this reporter, which will never succeed
     #[arg(long, value_name = "NAME")]
     give_up: Vec<String>,
     /// Let all reporters apply the current settings now, without turns
     #[arg(long)]
     all_at_once: bool,
+    /// Leave out what the machines have printed, which may quote values
+    #[arg(long)]
+    keys_only: bool,
     /// The prefix of the settings; '' for all
     #[arg(value_name = "PREFIX")]
     prefix: OsString,
@@ -76,14 +84,20 @@ pub(crate) async fn run(
     if !args.give_up.is_empty() {
         give_up(&args.give_up, &client, &scope).await?;
     }
+    if args.retry {
+        retry(&client, &scope).await?;
+    }
     if args.all_at_once {
         skip_turns(&client, &scope).await?;
     }
     if args.forget_gone || !args.forget.is_empty() {
         forget(args, &client, &scope).await?;
     }
-    let waited = args.wait.for_prefix(&client, scope.prefix()).await;
-    let survey = client.explained(Survey::take(&client, &scope, None)).await?;
+    let waited = args.wait.keys_only(args.keys_only).for_rollout(&client, &scope).await;
+    let mut survey = client.explained(Survey::take(&client, &scope, None)).await?;
+    if args.keys_only {
+        survey.hide_output();
+    }
     let last = LastChange::of(&client, scope.prefix()).await;
     if is_json {
         let reporters: Value = survey.rows.iter().map(describe).collect();
@@ -174,6 +188,21 @@ async fn give_up(names: &[String], client: &Client, scope: &Scope) -> Result<(),
     Ok(())
 }
 
+async fn retry(client: &Client, scope: &Scope) -> Result<(), Error> {
+    let mut reports = reports_within(client, scope).await?;
+    reports.retain(|it| it.is_alive && it.record.as_ref().is_some_and(|record| record.is_reverted));
+    if reports.is_empty() {
+        return Err(Error::General(
+            "no running machine of this prefix has gone back to its earlier files".to_owned(),
+        ));
+    }
+    for prefix in BTreeSet::from_iter(reports.iter().map(|it| &it.prefix)) {
+        written(client, "--retry", prefix, client.retry_reverted(prefix).await).await?;
+    }
+    eprintln!("Asked {} to try again", counted(reports.len(), "machine"));
+    Ok(())
+}
+
 async fn skip_turns(client: &Client, scope: &Scope) -> Result<(), Error> {
     let reports = reports_within(client, scope).await?;
     let takes_turns = |report: &&Report| report.record.as_ref().is_some_and(|it| it.takes_turns);
@@ -239,7 +268,7 @@ fn cells(row: &Row) -> Vec<String> {
         readable(&row.report.prefix),
         name_of(row.status).to_owned(),
         revision(row).map_or("-".to_owned(), |revision| revision.to_string()),
-        row.error(),
+        Vec::from_iter(row.error().split_whitespace()).join(" "),
     ]
 }
 
@@ -251,6 +280,7 @@ fn describe(row: &Row) -> Value {
         "revision": revision(row),
         "error": row.report.record.as_ref().and_then(|record| record.error.as_ref()),
         "retrying": row.status == Status::Rejected && row.is_pending(),
+        "reverted": row.has_reverted(),
         "turn": state_of(&row.report),
         "turn_error": row.report.turn.as_ref().and_then(|turn| turn.error.as_ref()),
     })

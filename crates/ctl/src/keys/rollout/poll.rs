@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::survey::{Row, Scope, Survey};
 use super::turns::whose_turn;
+use super::values::Values;
 use crate::client::now;
 use crate::terminal::progress::StatusLine;
 
@@ -29,8 +30,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A holder limits its own turn. In case that one does not, a wait ends this long after any has last finished.
 const TURN_TIME_MAX: Duration = Duration::from_secs(3600);
 
-/// If a machine has died with an earlier change, the others get this long to report. They may need no turn for this one.
-const EARLIER_STOP_PATIENCE: Duration = Duration::from_secs(2);
+/// If a machine has died with an earlier change, the others get this long to report, and to free its turn. This change
+/// may be the return to the proven settings.
+const EARLIER_STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The time at which a wait ends.
 struct Deadline {
@@ -70,7 +72,8 @@ impl Deadline {
         {
             self.active_at = now;
         }
-        let is_blocked = is_held_up_by(survey, Row::has_lost_turn);
+        let is_blocked =
+            is_held_up_by(survey, Row::has_lost_turn) || !survey.rows.iter().any(Row::is_pending);
         self.blocked_at = is_blocked.then(|| self.blocked_at.unwrap_or(now));
     }
 
@@ -99,17 +102,19 @@ fn is_held_up_by(survey: &Survey, stops: fn(&Row) -> bool) -> bool {
         .any(|holder| is_failure(holder) || waits_for(holder))
 }
 
-/// Reads the reports until no reporter is behind or retrying, the rollout has stopped, or the time is over.
+/// Reads the reports until no reporter is behind or retrying, the rollout has stopped, or the time is over. With
+/// `values`, only those that have run them are current.
 pub(super) async fn until_settled(
     client: &Client,
     scope: &Scope,
     revision: Option<i64>,
+    mut values: Option<&mut Values<'_>>,
     limit: Option<Duration>,
 ) -> Result<Survey, Error> {
     let line = StatusLine::new();
     let mut printed = String::new();
     let mut print_at = now();
-    let mut latest = Survey::take(client, scope, revision).await;
+    let mut latest = take_survey(client, scope, revision, values.as_deref_mut()).await;
     let mut deadline = Deadline::new(limit, now());
     let mut pause = POLL_PAUSE;
     let mut has_seen_stop = false;
@@ -125,7 +130,7 @@ pub(super) async fn until_settled(
                     break;
                 }
             }
-            Ok(survey) if survey.rows.iter().any(Row::is_pending) => {
+            Ok(survey) if survey.rows.iter().any(|row| row.is_pending() || row.has_lost_turn()) => {
                 has_seen_stop = false;
                 deadline.observe(survey, now());
                 pause = pause.max(pause_for_participants(survey));
@@ -144,7 +149,7 @@ pub(super) async fn until_settled(
         let next = async {
             sleep(pause).await;
             let begun = now();
-            (Survey::take(client, scope, revision).await, begun.elapsed())
+            (take_survey(client, scope, revision, values.as_deref_mut()).await, begun.elapsed())
         };
         let Ok((survey, took)) = timeout(deadline.time_left(now()), next).await else { break };
         latest = survey;
@@ -153,6 +158,19 @@ pub(super) async fn until_settled(
     }
     line.clear();
     latest
+}
+
+async fn take_survey(
+    client: &Client,
+    scope: &Scope,
+    revision: Option<i64>,
+    values: Option<&mut Values<'_>>,
+) -> Result<Survey, Error> {
+    let mut survey = Survey::take(client, scope, revision).await?;
+    if let Some(values) = values {
+        Box::pin(values.correct(&mut survey)).await;
+    }
+    Ok(survey)
 }
 
 fn pause_for_participants(survey: &Survey) -> Duration {

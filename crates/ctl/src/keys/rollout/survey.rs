@@ -12,7 +12,7 @@ use tonic::Code;
 
 use crate::client::range::prefix_end;
 use crate::keys::path::{common_prefix, shared_prefix};
-use crate::terminal::paint::readable;
+use crate::terminal::paint::{harmless, readable};
 
 /// At most this many reporters of one kind are named. The others are counted.
 pub(crate) const NAMED_MAX: usize = 20;
@@ -133,6 +133,8 @@ pub(crate) struct Row {
     pub(crate) status: Status,
     /// Whether it holds a turn for settings that include the change in question.
     pub(crate) is_turn_for_change: bool,
+    /// Whether it is behind for good, because it has applied later settings that lack the values of that change.
+    pub(crate) has_skipped: bool,
 }
 
 impl Row {
@@ -181,7 +183,7 @@ impl Row {
     /// Whether its final outcome is still to come.
     pub(crate) fn is_pending(&self) -> bool {
         match self.status {
-            Status::Behind => true,
+            Status::Behind => !self.has_skipped,
             Status::Rejected => self.is_retrying(),
             Status::Current | Status::Gone => false,
         }
@@ -194,12 +196,31 @@ impl Row {
         self.status == Status::Rejected || self.status == Status::Gone && has_error
     }
 
-    /// The last error as one line, without control characters; empty if there is none.
+    /// Whether it has gone back to its earlier settings, and tries the present ones only if an operator asks.
+    pub(crate) fn has_reverted(&self) -> bool {
+        self.status == Status::Rejected
+            && self.report.record.as_ref().is_some_and(|it| it.is_reverted)
+    }
+
+    /// The last error, without control characters but line ends and tabs; empty if there is none.
     pub(crate) fn error(&self) -> String {
         let error = self.report.record.as_ref().and_then(|record| record.error.as_ref());
         let error = error.or_else(|| self.report.turn.as_ref()?.error.as_ref());
-        error.map(|error| readable(error.as_bytes())).unwrap_or_default()
+        error.map(|error| harmless(error.as_bytes())).unwrap_or_default()
     }
+}
+
+/// Indents all but the first line of a machine's `error`, so that none is mistaken for a line of this program.
+pub(crate) fn indented(error: &str) -> String {
+    Vec::from_iter(error.lines()).join("\n    ")
+}
+
+/// Reduces a machine's `error` to the step that has failed. The rest may quote a value.
+fn hide_output(error: &mut String) {
+    let is_step =
+        ["the check failed at ", "the command failed at "].iter().any(|it| error.starts_with(it));
+    let step = error.split_once(':').filter(|_| is_step).map_or("it has failed", |(step, _)| step);
+    *error = format!("{step}; --keys-only leaves the reason out");
 }
 
 pub(crate) fn name_of(status: Status) -> &'static str {
@@ -243,9 +264,24 @@ impl Survey {
                     revision.is_some_and(|revision| revision <= version.revision)
                         || current.is_some_and(|current| version.is_same_as(current))
                 });
-            rows.push(Row { status: status(current), report, is_turn_for_change });
+            rows.push(Row {
+                status: status(current),
+                report,
+                is_turn_for_change,
+                has_skipped: false,
+            });
         }
         Ok(Survey { rows })
+    }
+
+    /// Leaves out what the machines have printed.
+    pub(crate) fn hide_output(&mut self) {
+        for Row { report, .. } in &mut self.rows {
+            let of_record = report.record.iter_mut().flat_map(|record| &mut record.error);
+            of_record
+                .chain(report.turn.iter_mut().flat_map(|turn| &mut turn.error))
+                .for_each(hide_output);
+        }
     }
 
     pub(crate) fn count(&self, status: Status) -> usize {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::rollout::Report;
+use quorate_client::rollout::{Report, Status};
 
-use super::survey::{NAMED_MAX, Row, Survey};
+use super::survey::{NAMED_MAX, Row, Survey, indented};
 use crate::keys::path::shell_word;
-use crate::terminal::paint::readable;
+use crate::terminal::paint::{harmless, readable};
 
 /// The field `turn` of `rollout -w json`.
 pub(crate) fn state_of(report: &Report) -> Option<&'static str> {
@@ -46,6 +46,12 @@ pub(crate) fn describe_stops(survey: &Survey) -> Vec<String> {
 pub(crate) fn how_to_overrule(survey: &Survey) -> Vec<String> {
     let stops = Vec::from_iter(survey.rows.iter().filter(|row| row.has_stopped()));
     let mut lines = Vec::new();
+    if let Some(Row { report, .. }) = survey.rows.iter().find(|row| row.has_reverted()) {
+        let command = command(&report.prefix, "--retry");
+        lines.push(format!(
+            "To let the machines that have gone back try these settings again: {command}"
+        ));
+    }
     if let Some(Row { report, .. }) = stops.first() {
         let give_up = format!("--give-up={}", shell_word(report.name.as_bytes()));
         lines.push(format!(
@@ -65,12 +71,14 @@ pub(crate) fn how_to_overrule(survey: &Survey) -> Vec<String> {
 
 fn describe_stop(row: &Row) -> String {
     let error = row.report.turn.as_ref().and_then(|turn| turn.error.as_ref());
-    let reason = match error.map(|error| readable(error.as_bytes())) {
+    let reason = match error.map(|error| harmless(error.as_bytes())) {
         Some(error) if row.has_lost_turn() => format!("it is gone, and had failed: {error}"),
-        Some(error) => error,
         None if row.has_lost_turn() => "it has died, hung or lost contact in its turn".to_owned(),
-        None => row.error(),
+        // The report is newer, because a turn does not store a repeated failure.
+        Some(error) if row.status != Status::Rejected => error,
+        _ => row.error(),
     };
+    let reason = indented(&reason);
     format!(
         "The rollout of {} has stopped at {}: {reason}",
         readable(&row.report.prefix),

@@ -9,8 +9,9 @@ use quorate_client::rollout::{Report, Status};
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 
 use super::poll::until_settled;
-use super::survey::{NAMED_MAX, Row, Scope, Survey, is_denied, name_of};
+use super::survey::{NAMED_MAX, Row, Scope, Survey, indented, is_denied, name_of};
 use super::turns::{describe_stops, how_to_overrule, whose_turn};
+use super::values::Values;
 use crate::client::Client;
 use crate::client::pages::Pages;
 use crate::duration;
@@ -32,12 +33,20 @@ pub(crate) struct WaitArgs {
     /// Whether the command takes a rejected change back itself.
     #[arg(skip)]
     undoes: bool,
+    /// Whether the command has `--keys-only`, which leaves the machines' output out.
+    #[arg(skip)]
+    hides_output: bool,
 }
 
 impl WaitArgs {
     /// These flags for a command with `--undo-on-failure`, which implies `--wait`.
     pub(crate) fn undoing(&self) -> WaitArgs {
         WaitArgs { wait: Some(self.wait.flatten()), undoes: true, ..*self }
+    }
+
+    /// These flags for a command that may have `--keys-only`.
+    pub(crate) fn keys_only(&self, is_keys_only: bool) -> WaitArgs {
+        WaitArgs { hides_output: is_keys_only, ..*self }
     }
 
     fn is_set(&self) -> bool {
@@ -114,9 +123,18 @@ impl WaitArgs {
         self.wait(client, &scope, None, revision.map(Written::As)).await
     }
 
-    /// With `--wait`, waits until the reporters of `prefix` have its current settings.
-    pub(crate) async fn for_prefix(&self, client: &Client, prefix: &[u8]) -> Result<(), Error> {
-        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, None).await
+    /// With `--wait`, waits until the reporters of `prefix` have run its current settings, which the command has asked for.
+    pub(crate) async fn for_prefix(&self, client: &Client, prefix: Bytes) -> Result<(), Error> {
+        self.wait(client, &Scope::Prefix(prefix), None, None).await
+    }
+
+    /// With `--wait`, waits until the reporters of `scope` have its current settings or any later ones.
+    pub(crate) async fn for_rollout(&self, client: &Client, scope: &Scope) -> Result<(), Error> {
+        let Some(limit) = self.wait else { return Ok(()) };
+        let revision = scope.revision(client).await;
+        let survey = Box::pin(until_settled(client, scope, revision, None, limit)).await;
+        let waited = Waited { scope, revision, written: None, is_fallback: false, values: None };
+        Box::pin(self.conclude(client, survey, waited)).await
     }
 
     /// The change may have killed a reporter that is gone in its turn, so that one is never ignored.
@@ -132,24 +150,40 @@ impl WaitArgs {
         written: Option<Written>,
     ) -> Result<(), Error> {
         let Some(limit) = self.wait else { return Ok(()) };
-        let (stored, revision) = match written {
-            Some(Written::As(revision) | Written::UpTo(revision)) => {
-                (format!("the change is stored as revision {revision}"), Some(revision))
-            }
+        let revision = match written {
+            Some(Written::As(revision) | Written::UpTo(revision)) => Some(revision),
             // Fix the target now, or a slow reporter would never catch up with a busy prefix.
-            None => ("the settings are stored".to_owned(), scope.revision(client).await),
+            None => scope.revision(client).await,
+        };
+        let mut waited = Waited { scope, revision, written, is_fallback: false, values: None };
+        let mut survey = Box::pin(waited.poll(client, scope, limit)).await;
+        let fallback = fallback.filter(|_| survey.as_ref().is_ok_and(|it| it.rows.is_empty()));
+        if let Some(fallback) = fallback {
+            waited.is_fallback = true;
+            survey = Box::pin(waited.poll(client, fallback, limit)).await;
+        }
+        Box::pin(self.conclude(client, survey, waited)).await
+    }
+
+    /// Turns the last `survey` of a wait into its result.
+    async fn conclude(
+        &self,
+        client: &Client,
+        survey: Result<Survey, quorate_client::Error>,
+        waited: Waited<'_>,
+    ) -> Result<(), Error> {
+        let stored = match waited.written {
+            Some(Written::As(revision) | Written::UpTo(revision)) => {
+                format!("the change is stored as revision {revision}")
+            }
+            None => "the settings are stored".to_owned(),
         };
         let failure = |reason: String, hint: String, is_rejected| Error::NotApplied {
             text: format!("{stored}, but {reason}"),
             hint,
             is_rejected,
         };
-        let mut survey = Box::pin(until_settled(client, scope, revision, limit)).await;
-        let fallback = fallback.filter(|_| survey.as_ref().is_ok_and(|it| it.rows.is_empty()));
-        if let Some(fallback) = fallback {
-            survey = Box::pin(until_settled(client, fallback, revision, limit)).await;
-        }
-        let survey = survey.map_err(|error| {
+        let mut survey = survey.map_err(|error| {
             let hint = match is_denied(&error) {
                 true => "--wait needs the permission to read the settings and the prefix quorate-reports:.",
                 false => "`quoratectl rollout PREFIX --wait` tries again.",
@@ -164,33 +198,92 @@ impl WaitArgs {
                 false,
             ));
         }
+        if self.hides_output {
+            survey.hide_output();
+        }
         let others = Vec::from_iter(survey.rows.iter().filter(|row| row.status != Status::Current));
         let current = survey.count(Status::Current);
         if current > 0 && others.iter().all(|row| self.ignores(row)) {
             describe_all(&others).iter().for_each(|line| eprintln!("Warning: {line}"));
-            warn_of_unfollowed(scope, &survey);
+            warn_of_unfollowed(waited.scope, &survey);
             eprintln!("Applied by {}", counted(current, "reporter"));
             return Ok(());
         }
+        let rejecting =
+            Vec::from_iter(others.iter().copied().filter(|row| waited.is_rejected_by(row)));
+        let mut reason = format!(
+            "not applied by {} of {}",
+            others.len(),
+            counted(survey.rows.len(), "reporter")
+        );
         let mut lines = explain(&survey, &others);
-        // The reporters of the fallback have not seen the change, so undoing it would not help them.
-        let against =
-            |row: &&Row| fallback.is_none() && revision.is_some_and(|it| row.speaks_against(it));
-        let rejecting = Vec::from_iter(others.iter().copied().filter(against));
-        let undoes = self.undoes && written.is_some() && !rejecting.is_empty();
-        if !undoes {
-            lines.extend(how_to_overrule(&survey));
+        let replacement = match &waited.values {
+            Some(values) if values.are_known() => values.replacement().await,
+            _ if others.iter().any(|row| row.has_skipped) => {
+                lines.push(
+                    "Its keys cannot be read, so later settings may lack its values.".to_owned(),
+                );
+                None
+            }
+            _ => None,
+        };
+        match replacement {
+            Some(replacement) => reason = format!("replaced by {replacement}, and {reason}"),
+            None => lines.extend(self.advise(client, &survey, &rejecting, &waited).await),
         }
+        Err(failure(reason, lines.join("\n"), !rejecting.is_empty()))
+    }
+
+    /// What can be done about a change that is still stored.
+    async fn advise(
+        &self,
+        client: &Client,
+        survey: &Survey,
+        rejecting: &[&Row],
+        waited: &Waited<'_>,
+    ) -> Vec<String> {
+        if self.undoes && waited.written.is_some() && !rejecting.is_empty() {
+            return Vec::new();
+        }
+        let mut lines = how_to_overrule(survey);
         // Scripts take this from the end of the error.
-        if let Some(Written::As(revision)) = written.filter(|_| !undoes && !rejecting.is_empty()) {
-            lines.push(Box::pin(how_to_undo(client, scope, &rejecting, revision)).await);
+        if let Some(Written::As(revision)) = waited.written.filter(|_| !rejecting.is_empty()) {
+            lines.push(Box::pin(how_to_undo(client, waited.scope, rejecting, revision)).await);
         }
-        if self.undoes && written.is_none() {
+        if self.undoes && waited.written.is_none() {
             lines.push("This command has changed nothing, so it has nothing to undo.".to_owned());
         }
-        let all = counted(survey.rows.len(), "reporter");
-        let reason = format!("not applied by {} of {all}", others.len());
-        Err(failure(reason, lines.join("\n"), !rejecting.is_empty()))
+        lines
+    }
+}
+
+/// What a command has waited for.
+struct Waited<'a> {
+    scope: &'a Scope,
+    revision: Option<i64>,
+    written: Option<Written>,
+    /// Whether the keys of the change have no reporter, so that it has waited for those of its other keys.
+    is_fallback: bool,
+    values: Option<Values<'a>>,
+}
+
+impl<'a> Waited<'a> {
+    /// Waits until the reporters of `scope` have run its values.
+    async fn poll(
+        &mut self,
+        client: &'a Client,
+        scope: &'a Scope,
+        limit: Option<Duration>,
+    ) -> Result<Survey, quorate_client::Error> {
+        if let Some(revision) = self.revision {
+            self.values = Some(Values::read(client, scope, revision).await);
+        }
+        until_settled(client, scope, self.revision, self.values.as_mut(), limit).await
+    }
+
+    /// The reporters of the fallback have not seen the change, so undoing it would not help them.
+    fn is_rejected_by(&self, row: &Row) -> bool {
+        !self.is_fallback && self.revision.is_some_and(|revision| row.speaks_against(revision))
     }
 }
 
@@ -294,9 +387,12 @@ fn describe_all(rows: &[&Row]) -> Vec<String> {
 
 fn describe(row: &Row) -> String {
     let line = format!("{}: {}", row.name(), name_of(row.status));
-    // The error of a reporter that is behind belongs to an earlier change.
-    match row.error() {
-        error if error.is_empty() || row.status == Status::Behind => line,
+    if row.has_skipped {
+        return format!("{}: has skipped it, and applied later settings", row.name());
+    }
+    // The error of a reporter that is behind belongs to an earlier change. That of a stop has a line of its own.
+    match indented(&row.error()) {
+        error if error.is_empty() || row.status == Status::Behind || row.has_stopped() => line,
         error => format!("{line}: {error}"),
     }
 }

@@ -25,13 +25,13 @@ use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::import::revert::{Change, UndoOnFailureArgs};
+use crate::import::revert::UndoOnFailureArgs;
 use crate::keys::diff::{self, Difference};
 use crate::keys::moment::{explain_unsupported, is_future, revision_at};
 use crate::keys::past::{is_refusal, note_if_compacted};
 use crate::keys::path::{SiblingArgs, Siblings, shell_word};
 use crate::keys::preview::PreviewArgs;
-use crate::keys::rollout::{Scope, Written};
+use crate::keys::rollout::{Change, Scope, Written};
 use crate::keys::time::EXAMPLES;
 use crate::keys::time::Time;
 use crate::terminal::confirm_changes;
@@ -177,19 +177,24 @@ async fn wait(
     written: Option<i64>,
     flags: &GlobalFlags,
 ) -> Result<(), Error> {
-    let wait = args.undo.wait();
+    let undo = args.undo.keys_only(args.preview.keys_only);
+    let wait = undo.wait();
     let prefix = Bytes::copy_from_slice(args.prefix.as_bytes());
-    let waited = match written {
-        _ if args.exact => wait.for_keys(client, [prefix], written).await,
-        Some(written) => {
-            let keys = plan.changes.iter().filter_map(|event| Some(event.kv.as_ref()?.key.clone()));
-            wait.for_changes(client, keys, &Scope::Prefix(prefix), Written::UpTo(written)).await
+    let waiting = Box::pin(async {
+        match written {
+            _ if args.exact => wait.for_keys(client, [prefix], written).await,
+            Some(written) => {
+                let keys =
+                    plan.changes.iter().filter_map(|event| Some(event.kv.as_ref()?.key.clone()));
+                wait.for_changes(client, keys, &Scope::Prefix(prefix), Written::UpTo(written)).await
+            }
+            None => wait.for_prefix(client, prefix).await,
         }
-        None => wait.for_prefix(client, &prefix).await,
-    };
-    let Some(revision) = written else { return waited };
+    });
+    let Some(revision) = written else { return waiting.await };
     let differences = Vec::from_iter(plan.changes.iter().map(Difference::of_event));
-    args.undo.conclude(waited, Change { differences: &differences, revision }, client, flags).await
+    let change = Change { differences: &differences, revisions: revision..=revision };
+    undo.supervise(waiting, change, client, flags).await
 }
 
 /// Whether `error` is a member's refusal, and not a timeout or a lost connection.
