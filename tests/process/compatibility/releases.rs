@@ -8,7 +8,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `QUORATE_OLD_SERVER` | the binary of the last release |
-//! | `QUORATE_OLD_CTL` | the `quoratectl` of that release, for the test of uploaders |
+//! | `QUORATE_OLD_CTL` | the `quoratectl` of that release, for the tests of uploaders and turns |
 //! | `QUORATE_NEXT_SERVER` | the binary of the next release |
 //! | `QUORATE_SEED` | the seed that a failed run printed |
 //! | `QUORATE_STRICT=1` | enforce the limit [`UNAVAILABLE_MAX`] |
@@ -232,6 +232,7 @@ async fn assert_counts(cluster: &Cluster, counted: u64) {
 /// The tests with the last release.
 mod last {
     use super::*;
+    use crate::operations::turns::fleet::Fleet;
 
     /// Two members are upgraded, downgraded and upgraded again before the third member is upgraded. Until then, the cluster
     /// must stay at a feature level whose data the older release can read.
@@ -429,6 +430,32 @@ mod last {
     async fn member_that_was_restored_alone_is_upgraded_with_its_old_list() {
         let (old, _) = releases("old", "QUORATE_OLD_SERVER");
         alone::assert_restored_member_keeps_its_old_list(Machines::new(&old.program).await).await;
+    }
+
+    #[test]
+    #[ignore = "it needs another release: tests/releases.sh runs it"]
+    fn machines_of_two_releases_share_the_turns() {
+        let old = std::env::var("QUORATE_OLD_CTL").expect("tests/releases.sh sets it");
+        let mut fleet = Fleet::new(0, 1);
+        fleet.start_as(&old, "old0", &[]);
+        fleet.until_proven("first");
+        fleet.start_as(&old, "old1", &[]);
+        ["new0", "new1"].into_iter().for_each(|name| fleet.start(name, &[]));
+        fleet.until_listed("4 current");
+        for round in 0..4 {
+            fleet.set(&format!("hold-good{round}"), true);
+            fleet.ctl(&format!("put /app/v good{round}"));
+            fleet.until_turns("waiting", 3);
+            fleet.until_turns("applying", 1);
+            fleet.set(&format!("hold-good{round}"), false);
+            fleet.ctl("rollout /app/ --wait");
+            fleet.take_runs();
+            assert!(
+                fleet.not_applied("put /app/v bad --undo-on-failure").contains("it was undone")
+            );
+            assert_eq!(fleet.having_run("bad").len(), 1);
+            fleet.until_listed("4 current");
+        }
     }
 
     /// Uploaders of both releases back a cluster up without a gap while it is upgraded, and the older one can also begin a

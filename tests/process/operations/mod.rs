@@ -23,7 +23,7 @@ mod runbook;
 mod sync;
 mod takeover;
 mod transfer;
-mod turns;
+pub(crate) mod turns;
 mod turns_random;
 mod turns_scale;
 mod whole_files;

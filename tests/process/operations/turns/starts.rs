@@ -1,6 +1,6 @@
 //! The settings with which a machine starts, and to which it repairs its files.
 
-use std::fs;
+use std::fs::{self, File};
 
 use rustix::process::Signal;
 use support::ctl::{command_line, ctl};
@@ -11,10 +11,10 @@ use super::fleet::Fleet;
 use crate::client::setup::programs;
 use crate::operations::rollout::{Machine, restore_after};
 
-/// Stops the rollout with a bad value, and returns the machine that has it.
+/// Stops the rollout with a bad value, and returns the machine that has failed with it.
 fn stop_rollout(fleet: &Fleet) -> String {
     fleet.not_applied("put /app/v bad --wait");
-    fleet.until_having("bad", 1).remove(0)
+    fleet.having_run("bad").remove(0)
 }
 
 /// The one of two machines that is not `victim`.
@@ -36,7 +36,7 @@ fn new_machine_starts_with_the_last_completed_rollout() {
         fleet.until_turns("waiting", 2);
         assert_eq!(fleet.read("new/v"), "good");
         assert_eq!(fleet.once_in_new_directory().0, "good");
-        assert_eq!(fleet.having("bad"), [victim]);
+        assert_eq!(fleet.having_run("bad"), [victim]);
         fleet.ctl("put /app/v better --wait");
     }
 }
@@ -52,28 +52,62 @@ fn change_that_follows_a_rollout_at_once_does_not_keep_it_from_being_proven() {
 
 #[test]
 #[ignore = "slow"]
-fn only_a_machine_without_files_and_history_takes_the_newest() {
+fn machine_without_files_and_history_waits_until_the_settings_are_proven_ones_again() {
+    for program in programs() {
+        let mut fleet = Fleet::of(&program, 2, 1);
+        let victim = stop_rollout(&fleet);
+        fleet.compact();
+        fleet.start("new", &[]);
+        let log = File::create(fleet.path("pod.log")).unwrap();
+        let mut once = Machine(fleet.sync("pod").arg("--once").stderr(log).spawn().unwrap());
+        for log in ["new.log", "pod.log"] {
+            let reason = format!("has stopped at {victim}");
+            block_until("it says why", || fleet.read(log).contains(&reason).then_some(()));
+        }
+        assert_eq!([fleet.read("new/v"), fleet.read("pod/v")], ["", ""]);
+
+        // Without a running machine, only the hash shows that these are the proven settings.
+        ["m0", "m1"].into_iter().for_each(|name| fleet.signal(name, Signal::STOP));
+        fleet.ctl("put /app/v first");
+        assert!(once.0.wait().unwrap().success());
+        assert_eq!(fleet.read("pod/v"), "first");
+        block_until("it starts", || (fleet.read("new/v") == "first").then_some(()));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn first_machines_take_turns_for_settings_that_were_never_proven() {
+    let mut fleet = Fleet::new(0, 1);
+    fleet.ctl("put /app/v bad");
+    ["a", "b", "c"].into_iter().for_each(|name| fleet.start(name, &[]));
+    fleet.until_listed("0 current, 2 behind, 1 rejected");
+    fleet.until_turns("waiting", 2);
+    assert_eq!(fleet.having_run("bad").len(), 1);
+    assert!(fleet.ctl("put /app/v good --wait").contains("Applied by 3"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn retained_history_and_own_files_are_sources_of_proven_settings() {
     let mut fleet = Fleet::new(2, 1);
+    // The rule is younger than the compaction of the proven revision.
+    fleet.compact();
     fleet.ctl("retention set /app/ --keep=1h");
-    fleet.ctl("put /app/v good --wait");
-    fleet.until_proven("good");
     let other = other_than(&stop_rollout(&fleet));
     fleet.compact();
-    assert_eq!(fleet.once_in_new_directory().0, "good", "the rule has kept it");
+    assert_eq!(fleet.once_in_new_directory().0, "first");
 
     fleet.ctl("retention purge /app/ --prefix --yes");
     fleet.compact();
-    let (value, printed) = fleet.once_in_new_directory();
-    assert!(value == "bad" && printed.contains("Warning: starting with the newest"), "{printed}");
-
     fleet.stop(other, Signal::TERM);
     output(fleet.sync(other).arg("--once"));
     fleet.take_runs();
     fleet.start(other, &[]);
     fleet.until_turns("waiting", 1);
-    assert_eq!(fleet.read(&format!("{other}/v")), "good");
+    assert_eq!(fleet.read(&format!("{other}/v")), "first");
     assert!(
-        !fleet.take_runs().contains(&format!("{other}=good")),
+        !fleet.take_runs().contains(&format!("{other}=first")),
         "its command has succeeded with these"
     );
 }
@@ -143,7 +177,7 @@ fn machine_that_fails_at_its_start_gets_later_changes_first_but_not_the_bad_one(
     // Its retry succeeds with the settings that it has.
     fleet.set("broken-new", false);
     fleet.until_turns("waiting", 2);
-    assert_eq!(fleet.having("bad"), [victim]);
+    assert_eq!(fleet.having_run("bad"), [victim]);
 
     fleet.ctl("put /app/v good --wait");
     fleet.until_proven("good");
@@ -213,7 +247,6 @@ async fn restore_brings_back_the_stop_and_the_proven_settings() {
     stop_rollout(&fleet);
     let at = fleet.server.endpoint().to_owned();
     restore_after(&mut fleet.server, async || drop(ctl(&at, "put /app/v lost --wait"))).await;
-    fleet.until_having("bad", 1);
     fleet.until_listed("0 current, 1 rejected");
     assert_eq!(fleet.until_turns("failed", 1), ["m0"]);
     assert_eq!(fleet.once_in_new_directory().0, "first");
@@ -229,7 +262,7 @@ fn machine_without_history_does_not_start_again_with_the_files_that_have_killed_
     fleet.ctl("put /app/v good");
     fleet.compact();
     output(fleet.sync(victim).arg("--once"));
-    assert_eq!(fleet.read(&format!("{victim}/v")), "good");
+    assert_eq!(fleet.read(&format!("{victim}/v")), "first");
 }
 
 #[test]

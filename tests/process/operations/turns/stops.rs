@@ -34,7 +34,7 @@ fn bad_value_stays_on_one_machine_until_it_is_undone() {
     for program in programs() {
         let fleet = Fleet::of(&program, 3, 1);
         let error = fleet.not_applied("put /app/v bad --wait");
-        let [victim] = &fleet.having("bad")[..] else { panic!("not one victim: {error}") };
+        let [victim] = &fleet.having_run("bad")[..] else { panic!("not one victim: {error}") };
         assert!(error.contains(&format!("stopped at {victim}: the command failed")), "{error}");
         assert!(
             error.contains("no bad") && error.contains(&format!("--give-up={victim}")),
@@ -79,22 +79,20 @@ fn rejection_stops_the_other_slots_too() {
     fleet.until_listed("1 current, 2 behind, 1 rejected");
     fleet.until_turns("applying", 0);
     fleet.not_applied("rollout /app/ --wait");
-    assert_eq!(fleet.having("good"), holders);
+    assert_eq!(fleet.having_run("good"), holders);
     assert_eq!(fleet.once_in_new_directory().0, "first", "a success on one machine proves nothing");
 }
 
 #[test]
 #[ignore = "slow"]
-fn turn_outlasts_leaving_forgetting_and_a_restart() {
-    let mut fleet = Fleet::new(0, 1);
-    ["m0", "m1"].into_iter().for_each(|name| fleet.start(name, &["--leave"]));
-    fleet.until_listed("2 current");
-    fleet.until_proven("first");
+fn turn_outlasts_a_stop_forgetting_and_a_restart() {
+    let mut fleet = Fleet::new(2, 1);
     fleet.set("hold-bad", true);
     fleet.ctl("put /app/v bad");
     let victim = &fleet.until_having("bad", 1)[0];
     fleet.stop(victim, Signal::TERM);
     assert_eq!(&fleet.until_turns("lost", 1)[0], victim);
+    assert_eq!(fleet.read(&format!("{victim}/v")), "first");
     assert!(fleet.ctl("rollout /app/ --forget-gone").contains("Forgot 0"));
     let forget = try_ctl(fleet.server.endpoint(), &format!("rollout /app/ --forget={victim}"));
     assert!(forget.unwrap_err().contains("--give-up"));
@@ -144,7 +142,7 @@ fn command_that_hangs_stops_the_rollout() {
     fleet.until_listed("2 current");
     fleet.set("hold-slow", true);
     assert!(fleet.not_applied("put /app/v slow --wait").contains("killed after the timeout"));
-    assert_eq!(fleet.having("slow").len(), 1);
+    assert_eq!(fleet.having_run("slow").len(), 1);
 }
 
 #[test]
@@ -181,7 +179,7 @@ fn urgent_change_reaches_all_at_once_but_the_next_does_not() {
     fleet.set("hold-urgent", false);
     fleet.ctl("rollout /app/ --wait");
     fleet.not_applied("put /app/v bad --wait");
-    assert_eq!(fleet.having("bad").len(), 1);
+    assert_eq!(fleet.having_run("bad").len(), 1);
 }
 
 #[test]

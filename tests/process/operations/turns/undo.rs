@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use support::ctl::{command_line, try_ctl};
 use support::program::quoratectl;
+use support::wait::block_until;
 
 use super::fleet::Fleet;
 use crate::client::setup::programs;
@@ -50,7 +51,9 @@ fn deletion_and_rollback_are_undone_even_after_a_compaction() {
     fleet.ctl("put /app/kept 1 --wait");
     fleet.set("hold-", true);
     let mut del = command_line(fleet.server.endpoint(), "del /app/v --undo-on-failure");
-    let del = del.stdout(Stdio::piped()).spawn().unwrap();
+    let log = fs::File::create(fleet.path("del.log")).unwrap();
+    let del = del.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
+    block_until("it waits", || fleet.read("del.log").contains("Waiting").then_some(()));
     let victim = &fleet.until_having("", 1)[0];
     fleet.compact();
     fleet.set(&format!("broken-{victim}"), true);
@@ -61,18 +64,40 @@ fn deletion_and_rollback_are_undone_even_after_a_compaction() {
 }
 
 #[test]
-fn change_of_another_writer_is_never_undone() {
+fn change_is_not_undone_after_another() {
     let fleet = Fleet::new(2, 1);
-    for (other_change, expected) in [("put /app/other 1", "first"), ("put /app/v bad", "bad")] {
+    for other_change in ["put /app/other 1", "del /app/other", "put /app/v bad"] {
         fleet.set("hold-bad", true);
-        let mut put = command_line(fleet.server.endpoint(), "put /app/v bad --undo-on-failure");
-        let mut put = put.stdout(Stdio::null()).spawn().unwrap();
+        let put = fleet.spawn("put /app/v bad --undo-on-failure");
         fleet.until_having("bad", 1);
         fleet.ctl(other_change);
         fleet.set("hold-bad", false);
-        assert_eq!(put.wait().unwrap().code(), Some(78));
-        assert_eq!([fleet.stored("v"), fleet.stored("other")], [expected, "1"]);
+        let output = put.wait_with_output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            output.status.code() == Some(78) && error.contains("not undone, because"),
+            "{error}"
+        );
+        assert_eq!(fleet.stored("v"), "bad");
+        fleet.ctl("put /app/v first --wait");
     }
+}
+
+/// Regression: the undo returned to the first of two bad changes.
+#[test]
+#[ignore = "slow"]
+fn change_is_not_undone_to_settings_that_have_not_run_everywhere() {
+    let fleet = Fleet::new(2, 1);
+    for (earlier, later) in
+        [("put /app/v flaky", "put /app/v bad"), ("put /app/v bad", "put /app/color red")]
+    {
+        fleet.not_applied(&format!("{earlier} --wait"));
+        let error = fleet.not_applied(&format!("{later} --undo-on-failure"));
+        assert!(error.contains("has not run the settings before it"), "{error}");
+        assert_eq!(fleet.stored("v"), "bad");
+        fleet.ctl("put /app/v first --wait");
+    }
+    assert!(fleet.not_applied("put /app/v bad --undo-on-failure").contains("it was undone"));
 }
 
 #[test]
@@ -101,9 +126,11 @@ fn rejection_becomes_final_on_a_busy_prefix() {
     let _machine = Machine(sync.stdout(Stdio::null()).spawn().unwrap());
     fleet.until_listed("1 current");
     assert!(
-        fleet.not_applied("put /app/v bad --wait=50s --undo-on-failure").contains("it was undone")
+        fleet
+            .not_applied("put /app/v bad --wait=50s --undo-on-failure")
+            .contains("has also changed /app/busy")
     );
-    fleet.until_listed("1 current");
+    fleet.ctl("put /app/v good --wait");
 }
 
 #[test]

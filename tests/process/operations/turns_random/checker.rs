@@ -8,11 +8,12 @@
 //! | `began MACHINE PID SETTINGS` | by the command | at its start |
 //! | `succeeded MACHINE PID SETTINGS` | by the command | before it exits with 0 |
 //! | `started MACHINE PID` | for `sync` | before it runs |
-//! | `writing SETTINGS`, `giving-up MACHINE`, `compacting` | by the test | before its request |
-//! | `complete` | by the test | once all machines are current, and the cluster has stored that |
+//! | `writing SETTINGS`, `giving-up MACHINE` | by the test | before its request |
+//! | `leaving MACHINE`, `disturbing MACHINE` | by the test | before it stops the machine in order, or kills or pauses it |
 //! | `# TEXT` | by the test | as a comment |
 //!
-//! So a machine counts for a shorter time than its turn lasts, and no delay can cause a false alarm.
+//! So a machine counts for a shorter time than its turn lasts, and no delay can cause a false alarm. It does not
+//! count if it may have lost its turn by the rules: it has left, or the settings have returned to proven ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +39,12 @@ struct Machine {
     proven: Option<String>,
     /// Whether a command has begun since then, other than to start with proven settings.
     is_unproven: bool,
-    /// Whether `sync` has warned that it starts with the newest settings.
-    has_warned: bool,
+    /// The settings with which its command has last begun.
+    attempted: String,
+    /// Whether it has left since then.
+    has_left: bool,
+    /// Whether it was killed or paused since its last success.
+    is_disturbed: bool,
     /// Whether the bad value that is being rolled out has reached its check.
     has_seen_bad_value: bool,
 }
@@ -51,8 +56,9 @@ pub(super) struct Checker {
     machines: BTreeMap<String, Machine>,
     /// The settings with which any command has succeeded.
     proven: BTreeSet<String>,
-    /// Whether the history may lack the last settings that all machines have applied.
-    may_lack_history: bool,
+    written: BTreeSet<String>,
+    /// The settings that were written before the last return to proven ones.
+    withdrawn: BTreeSet<String>,
     /// The stored value of `port`, if it is bad and has never been replaced. A value that returns is not followed,
     /// because a late check may belong to its earlier rollout.
     bad_value: Option<String>,
@@ -67,22 +73,24 @@ fn port_of(settings: &str) -> &str {
 
 impl Checker {
     pub(super) fn new(parallel_max: usize) -> Checker {
-        Checker { parallel_max, may_lack_history: true, ..Checker::default() }
-    }
-
-    /// Notes that the machine has warned that it starts with the newest settings.
-    pub(super) fn note_warning(&mut self, name: &str) {
-        self.machines.entry(name.to_owned()).or_default().has_warned = true;
+        Checker { parallel_max, ..Checker::default() }
     }
 
     /// Applies the next line of the journal, and checks the rules.
     pub(super) fn read(&mut self, line: &str) {
         match *line.split(' ').collect::<Vec<_>>() {
             ["#", ..] => {}
-            ["writing", settings] => self.note_write(port_of(settings)),
+            ["writing", settings] => self.note_write(settings),
             ["giving-up", name] => drop(self.machines.remove(name)),
-            ["compacting"] => self.may_lack_history = true,
-            ["complete"] => self.may_lack_history = false,
+            ["leaving", name] => {
+                let machine = self.machines.entry(name.to_owned()).or_default();
+                machine.pid.clear();
+                machine.has_left = true;
+                machine.has_seen_bad_value = false;
+            }
+            ["disturbing", name] => {
+                self.machines.entry(name.to_owned()).or_default().is_disturbed = true
+            }
             ["started", name, pid] => {
                 let machine = self.machines.entry(name.to_owned()).or_default();
                 pid.clone_into(&mut machine.pid);
@@ -91,11 +99,27 @@ impl Checker {
             [event, name, pid, settings] => self.note_event(event, name, pid, settings),
             _ => panic!("the journal has the line {line:?}"),
         }
-        self.limit(Violation::Unproven, |_, machine| machine.is_unproven);
-        self.limit(Violation::Spread, |_, machine| machine.has_seen_bad_value);
+        self.limit(Violation::Unproven, |checker, _, machine| checker.runs_unproven(machine));
+        self.limit(Violation::Spread, |_, _, machine| machine.has_seen_bad_value);
     }
 
-    fn note_write(&mut self, port: &str) {
+    fn runs_unproven(&self, machine: &Machine) -> bool {
+        machine.is_unproven && self.needs_turn(machine, &machine.attempted)
+    }
+
+    /// Whether a turn in which `machine` has got `settings` must still exist.
+    fn needs_turn(&self, machine: &Machine, settings: &str) -> bool {
+        let is_lost_with_proven = machine.is_disturbed && self.proven.contains(settings);
+        !(machine.has_left || is_lost_with_proven || self.withdrawn.contains(settings))
+    }
+
+    fn note_write(&mut self, settings: &str) {
+        // Settings that were written before may be proven ones, or become so before a late success is read.
+        if self.written.contains(settings) {
+            self.withdrawn.extend(self.written.iter().filter(|it| *it != settings).cloned());
+        }
+        self.written.insert(settings.to_owned());
+        let port = port_of(settings);
         if self.bad_value.as_deref() == Some(port) {
             return;
         }
@@ -117,11 +141,14 @@ impl Checker {
             }
             "began" => {
                 machine.is_unproven = !(machine.is_starting && self.proven.contains(settings));
+                settings.clone_into(&mut machine.attempted);
+                machine.has_left = false;
             }
             "succeeded" => {
                 machine.proven = Some(settings.to_owned());
                 machine.is_unproven = false;
                 machine.is_starting = false;
+                machine.is_disturbed = false;
             }
             _ => panic!("the journal has the event {event:?}"),
         }
@@ -130,11 +157,14 @@ impl Checker {
     /// Checks the settings in each machine's files, which also shows those for which no command has begun. All
     /// machines must have had these files at one moment, at which the journal ended with the last line that was read.
     pub(super) fn check_files(&mut self, files: &BTreeMap<String, String>) {
-        let proven = self.proven.clone();
-        self.limit(Violation::Unproven, |name, machine| {
-            let Some(settings) = files.get(name) else { return machine.is_unproven };
-            let is_safe_start = machine.is_starting && proven.contains(settings);
-            machine.is_unproven || (machine.proven.as_ref() != Some(settings) && !is_safe_start)
+        self.limit(Violation::Unproven, |checker, name, machine| {
+            let has_unproven = |settings: &String| {
+                let is_safe_start = machine.is_starting && checker.proven.contains(settings);
+                machine.proven.as_ref() != Some(settings)
+                    && !is_safe_start
+                    && checker.needs_turn(machine, settings)
+            };
+            checker.runs_unproven(machine) || files.get(name).is_some_and(has_unproven)
         });
     }
 
@@ -142,12 +172,9 @@ impl Checker {
     fn limit(
         &mut self,
         violation: fn(Vec<String>) -> Violation,
-        counts: impl Fn(&str, &Machine) -> bool,
+        counts: impl Fn(&Checker, &str, &Machine) -> bool,
     ) {
-        // The invariant's only exception: a machine with neither files nor history takes the newest settings.
-        let is_exempt =
-            |it: &Machine| it.proven.is_none() && self.may_lack_history && it.has_warned;
-        let counted = self.machines.iter().filter(|(name, it)| counts(name, it) && !is_exempt(it));
+        let counted = self.machines.iter().filter(|(name, it)| counts(self, name, it));
         let names: Vec<String> = counted.map(|(name, _)| name.clone()).collect();
         if names.len() <= self.parallel_max {
             return;

@@ -137,6 +137,11 @@ impl Fleet {
     /// Pauses, resumes or stops a `sync` that is not dead. If the signal stops it, waits until it has exited.
     pub(super) fn signal(&mut self, name: &str, signal: Signal) {
         self.record(&format!("# {name} gets {signal:?}"));
+        match signal {
+            Signal::TERM => self.record(&format!("leaving {name}")),
+            Signal::CONT => {}
+            _ => self.record(&format!("disturbing {name}")),
+        }
         let machine = self.machines.get_mut(name).unwrap();
         kill_process(Pid::from_child(&machine.sync), signal).unwrap();
         machine.state = match signal {
@@ -187,11 +192,6 @@ impl Fleet {
         let is_snapshot = files == self.files()
             && fs::metadata(self.journal()).unwrap().len() == journal.len() as u64
             && journal.ends_with('\n');
-        for name in self.machines.keys() {
-            if fs::read_to_string(self.log(name)).unwrap().contains("newest") {
-                self.checker.note_warning(name);
-            }
-        }
         let unread = journal[self.checked_bytes..].split_inclusive('\n');
         for line in unread.filter_map(|line| line.strip_suffix('\n')) {
             self.checker.read(line);

@@ -198,7 +198,6 @@ impl Run {
             Step::ExpireLeases => self.expire_leases().await,
             Step::ForgetGone => drop(self.fleet.try_ctl("rollout /app/ --forget-gone").ok()?),
             Step::Compact => {
-                self.fleet.record("compacting");
                 let revision = self.client.get_prefix("/app/").await.unwrap().revision;
                 self.fleet.try_ctl(&format!("compaction {revision}")).ok()?;
             }
@@ -295,17 +294,6 @@ impl Run {
             self.are_all_current()
         })
         .await;
-        // The last machine stores the proof a moment after its report, and the next step may pause or kill it first.
-        if self.is_proven().await {
-            self.fleet.record("complete");
-        }
-    }
-
-    /// Whether the cluster names the stored settings as the last proven ones. The last change must have been a put.
-    async fn is_proven(&self) -> bool {
-        let kvs = self.client.get_prefix("/app/").await.unwrap().kvs;
-        let changed_at = kvs.iter().map(|kv| kv.mod_revision).max();
-        self.client.proven_revision("/app/").await.unwrap() >= changed_at
     }
 
     /// Whether the reports, the files and the commands' records all show the stored settings on every machine.
