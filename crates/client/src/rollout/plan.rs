@@ -203,7 +203,7 @@ impl Planner {
         }
         match demand.request.filter(|request| !request.is_granted) {
             Some(_) if is_held_back => Step::Wait(Wake::Key(self.keys.retry())),
-            Some(request) => self.seek(request, board),
+            Some(request) => self.seek(request, demand, board),
             None => Step::Wait(Wake::Nothing),
         }
     }
@@ -270,7 +270,7 @@ impl Planner {
     }
 
     /// The next step towards a grant of `request`.
-    fn seek(&self, request: Request, board: &Board) -> Step {
+    fn seek(&self, request: Request, demand: &Demand, board: &Board) -> Step {
         let version = request.version;
         // A marked program needs no slot to go on with what it has failed with.
         let goes_on = |mark: &Held| mark.turn.version == version && !request.awaits_retry;
@@ -288,7 +288,12 @@ impl Planner {
                 Some(true) => {}
             }
         }
-        if held.turn.version == version && !(request.awaits_retry && held.turn.has_stopped()) {
+        // A turn shows an attempt, so that it is not freed meanwhile. Only the endless retries of a final failure do not,
+        // because each would add two revisions.
+        let has_failed =
+            demand.outcome.as_ref().is_some_and(|it| it.error.is_some() && it.version == version);
+        let is_shown = !held.turn.has_stopped() || has_failed && !request.awaits_retry;
+        if held.turn.version == version && is_shown {
             return Step::Grant(request);
         }
         let turn = Turn { version, is_retrying: held.turn.error.is_some(), ..held.turn.clone() };

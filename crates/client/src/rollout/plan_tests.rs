@@ -1,5 +1,5 @@
-//! Explores every run of three machines that take one turn at a time, under three changes by two writers, and two faults
-//! among deaths, departures and compactions.
+//! Explores every run of three machines that take one turn at a time, under three changes by two writers, a compaction, and
+//! a death or a departure. `QUORATE_TURN_FAULTS=2` allows two of those, which takes many minutes.
 //!
 //! The planner, the rule for proofs and the status of reports are the real ones. The store and `sync` are models. A
 //! participant takes its steps without interruption until it has to wait, so conflicts between transactions are left to
@@ -26,7 +26,6 @@ use crate::clock::now;
 
 const MACHINES: usize = 3;
 const CHANGES: usize = 3;
-const FAULTS: u8 = 2;
 
 /// The port with which no machine works.
 const BAD: u8 = 0;
@@ -154,6 +153,7 @@ struct World {
     turns: Vec<Held>,
     queue: Vec<Bytes>,
     machines: [Machine; MACHINES],
+    /// How many more machines may die or leave.
     faults: u8,
     /// The machines that have been given the stored bad port, and have not left in order.
     victims: [bool; MACHINES],
@@ -169,7 +169,7 @@ impl World {
             turns: Vec::new(),
             queue: Vec::new(),
             machines: std::array::from_fn(|at| Machine::new(at.to_string(), at.to_string())),
-            faults: 0,
+            faults: std::env::var("QUORATE_TURN_FAULTS").map_or(1, |text| text.parse().unwrap()),
             victims: [false; MACHINES],
         };
         for action in (0..MACHINES).flat_map(|at| [Action::Follow(at), Action::Wake(at)]) {
@@ -220,14 +220,13 @@ impl World {
             actions.push(Action::Write(Settings { color: new, ..settings }));
             actions.extend(epoch.checked_sub(1).map(|last| Action::Write(self.history[last])));
         }
-        let may_fail = self.faults < FAULTS;
-        if may_fail && self.compacted < epoch {
+        if self.compacted == 0 && epoch > 0 {
             actions.push(Action::Compact);
         }
         for (at, machine) in self.machines.iter().enumerate() {
             if !machine.is_running {
                 actions.push(Action::Restart(at));
-            } else if may_fail {
+            } else if self.faults > 0 {
                 actions.extend([Action::Die(at), Action::Replace(at)]);
             }
         }
@@ -235,8 +234,7 @@ impl World {
     }
 
     fn act(&mut self, action: Action) {
-        self.faults +=
-            u8::from(matches!(action, Action::Compact | Action::Die(_) | Action::Replace(_)));
+        self.faults -= u8::from(matches!(action, Action::Die(_) | Action::Replace(_)));
         match action {
             Action::Write(settings) => {
                 if settings.port != BAD {
@@ -583,9 +581,6 @@ fn explore(
         let reached = next.fingerprint();
         is_at_rest &= number >= work.len() || reached == fingerprint;
         if visited.insert(reached) {
-            if visited.len() % 50000 == 0 {
-                eprintln!("DBG {}", visited.len());
-            }
             explore(&next, visited, path)?;
         }
         path.pop();
