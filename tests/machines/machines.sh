@@ -9,6 +9,7 @@
 #   machines.sh address m2 IP   gives it another address under the same name
 #   machines.sh delete m2       deletes it; `up` creates it anew
 #   machines.sh copy FILE m2:PATH
+#   machines.sh install m2 PACKAGE...
 #   machines.sh list            names the machines that run
 #   machines.sh reset           deletes all machines, but keeps the base system for the next `up`
 #   machines.sh down            deletes everything
@@ -106,6 +107,21 @@ copy() {
     on "$2" sh -c 'cat >"$1" && chmod "$2" "$1"' sh "$path" "$(stat -c %a "$1")" <"$1"
 }
 
+# Installs Debian's packages. A machine cannot reach the mirror, so this host downloads them, once for all machines.
+install_packages() {
+    local machine=$1 downloads url file
+    shift
+    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends
+        -o Dpkg::Options::=--force-unsafe-io "$@")
+    downloads=$(on "$machine" "${apt[@]}" --print-uris)
+    while read -r url file _; do
+        [ -n "$file" ] || continue
+        [ -e "$lab/packages/$file" ] || curl -fsSL --create-dirs --remove-on-error -o "$lab/packages/$file" "${url//\'/}"
+        copy "$lab/packages/$file" "$machine" /var/cache/apt/archives/
+    done <<<"$downloads"
+    on "$machine" "${apt[@]}" >"$lab/$machine/apt.log" 2>&1 || fail "apt-get failed: $(tail -n 1 "$lab/$machine/apt.log")"
+}
+
 # Stops a machine and waits until it is down: `off` shuts it down, `now` kills it.
 halt() {
     local machine=$1 outer init
@@ -199,6 +215,7 @@ case $verb in
     address) set_address "$1" "$2" ;;
     delete) delete "$1" ;;
     copy) copy "$1" "${2%%:*}" "${2#*:}" ;;
+    install) install_packages "$@" ;;
     list) running ;;
     reset) reset ;;
     down) reset; rm -rf "$lab" ;;
