@@ -428,7 +428,8 @@ class OtherReleases(Case):
         )
         manifest = block("docs/guide-configuration.md", "In a pod", language="yaml")
         # This service runs any settings that have a host.
-        manifest = manifest.replace("appctl runs /config", "test -s /config/db/host")
+        manifest, probes = re.subn("until curl [^;]+;", "until test -s /config/db/host;", manifest)
+        self.assertEqual(probes, 1)
         shell("kubectl apply -f -", manifest.replace("image: app\n", "image: app:test\n"))
         await_rollout("deployment/app")
 

@@ -1,199 +1,220 @@
 #!/usr/bin/env bash
-# Runs the systemd units of docs/guide-configuration.md as written, on booted Debian machines. On one machine, a value
-# that the service does not accept fails the wait, and `undo` brings the service back. Five machines apply a change in
-# turn, so a bad one costs only one of them.
+# Follows "In production" of docs/guide-configuration.md as written, on five booted Debian machines with nginx. A good
+# change reaches all of them, a syntax error none, and a change that breaks the site or the machine exactly one.
 #
 #   tests/machines/sync.sh PROGRAMS
 #
 #   PROGRAMS   the directory with quorate and quoratectl
 #
 # Needs root; see machines.sh.
+# shellcheck disable=SC2016
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-[ $# -eq 1 ] || { sed -n '2,/^set -/{/^set -/d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}" >&2; exit 2; }
+[ $# -eq 1 ] || { sed -n '2,/^# shellcheck/{/^# shellcheck/d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}" >&2; exit 2; }
+programs=$1
 lab=$here/machines.sh
 trap '"$lab" reset' EXIT
 
 fleet=(m1 m2 m3 m4 m5)
-# The member has a machine of its own, because any of the others may die.
+# The member and the repository have a machine of their own, because any of the others may die.
 store=m6
 endpoint=10.0.0.6:2379
-# The machine that `on`, `write` and `fail` refer to.
-machine=m1
+site=sites-available/default
+# What a good site answers in its header X-Version.
+version=''
 
-on() { "$lab" on "$machine" timeout 5m "$@"; }
-on_store() { machine=$store on env ETCDCTL_ENDPOINTS=$endpoint "$@"; }
-ctl() { on_store quoratectl --command-timeout=60s "$@"; }
-# shellcheck disable=SC2016
-write() { on sh -c 'mkdir -p "${1%/*}" && cat >"$1" && chmod "$2" "$1"' sh "$1" "${2:-644}"; }
+# Runs the script $2 on the machine $1.
+on() { "$lab" on "$1" env ETCDCTL_ENDPOINTS=$endpoint timeout 3m bash -ec "$2"; }
+# Runs the script $1 in the repository, as the pipeline's user.
+pipeline() { on $store "cd ~/nginx-config; export ETCDCTL_USER=deploy:deploy-secret; $1" 2>&1; }
+# Prints the guide's shell block in the section $1 that contains $2.
+block() { "$here/../blocks.sh" "$here/../../docs/guide-configuration.md" sh "$1" "${2:-}"; }
+
 fail() {
-    echo "FAILED  $*"
-    { ctl rollout /app/; on journalctl --no-pager --lines=40 --unit=app --unit=app-config; } | sed 's/^/    /'
+    local machine
+    echo "FAILED  $title: $*"
+    {
+        pipeline 'quoratectl rollout /nginx/' || true
+        for machine in $("$lab" list); do on "$machine" 'journalctl --quiet --lines=15 --unit=nginx --unit=nginx-config'; done
+    } | sed 's/^/    /'
     exit 1
 }
 
-# Prints the block of unit settings in the guide's section $1.
-unit() { "$here/../blocks.sh" "$here/../../docs/guide-configuration.md" ini "$1" ExecStart=; }
-
-# Fails unless the service runs with the port $1.
-expect_port() {
-    on systemctl --quiet is-active app || fail "$title: the service of $machine does not run"
-    [ "$(on appctl show db/port)" = "$1" ] || fail "$title: the service of $machine does not have the port $1"
+# Runs the script $2 in the pipeline, and keeps what it prints in $output. It must exit with $1, and print all of the
+# further arguments.
+expect() {
+    local status=0 text
+    output=$(pipeline "$2") || status=$?
+    [ $status = "$1" ] || fail "the exit code of '$2' is $status: $output"
+    for text in "${@:3}"; do [[ $output = *"$text"* ]] || fail "'$2' does not print '$text': $output"; done
 }
 
-# Waits until $1 machines are current.
-until_current() {
-    on_store sh -c "until quoratectl rollout /app/ | grep -qx '$1 current'; do sleep 0.2; done" ||
-        fail "$title: $1 machines do not become current"
-}
+# Commits the sed script $1 for the site, and deploys it with the further flags $2.
+change() { echo "sed -i '$1' conf/$site; git commit -qam 'Change the site'; sh deploy.sh --yes --wait ${2:-}"; }
 
-# Runs the case with the title $1. $2 is what the service does with an invalid port, and $3 adds to its unit.
-try() {
-    local title=$1 began=$SECONDS error status=0 undo
-    on systemctl stop app-config app
-    printf '[Service]\nEnvironment="ON_INVALID=%s"\n%b\n' "$2" "$3" | write /etc/systemd/system/app.service.d/case.conf
-    ctl put /app/db/port 5432 >/dev/null
-    ctl del --prefix quorate-reports: >/dev/null
-    on systemctl daemon-reload
-    on systemctl start app-config app
-    until_current 1
-    ctl put /app/db/port 5433 --wait >/dev/null 2>&1 || fail "$title: a good value fails the wait"
-    expect_port 5433
-
-    error=$(echo 'db: {port: 5432x}' | ctl import - --prefix=/app/ --yes --wait 2>&1) || status=$?
-    [[ $status = 78 && $error = *'m1: rejected'*'To undo: quoratectl '* ]] ||
-        fail "$title: a bad value gives the exit code $status: $error"
-    read -ra undo <<<"${error##*To undo: quoratectl }"
-    error=$(ctl "${undo[@]}" --yes --wait 2>&1) || fail "$title: undo fails: $error"
-    expect_port 5433
-    echo "ok      $title ($((SECONDS - began)) s)"
-}
-
-# Installs the service and the guide's unit. The service logs in /var/lib/app/states when it goes up and down.
-install_app() {
-    write /usr/bin/app 755 <<'END'
-#!/bin/sh
-load() {
-    port=$(cat /etc/app/config/db/port)
-    case $port in
-        *[!0-9]*) eval "$ON_INVALID" ;;
-        *) echo "$port" >/run/app/port ;;
-    esac
-}
-trap load HUP
-sleep "${START_SECONDS:-0}"
-load
-app-state up
-while :; do sleep 0.1; done
-END
-    write /usr/bin/app-state 755 <<'END'
-#!/bin/sh
-echo "$(date +%s%N) $(hostname) $1" >>/var/lib/app/states
-END
-    printf '#!/bin/sh\ncat /run/app/port\n' | write /usr/bin/appctl 755
-    write /etc/systemd/system/app.service <<'END'
-[Service]
-ExecStart=/usr/bin/app
-ExecStopPost=/usr/bin/app-state down
-User=app
-RuntimeDirectory=app
-StateDirectory=app
-Restart=on-failure
-
-[Install]
-WantedBy=multi-user.target
-END
-    unit 'With systemd' | write /etc/systemd/system/app-config.service
-    echo ETCDCTL_ENDPOINTS=$endpoint | write /etc/default/app-config 600
-    on useradd --system --user-group app
-    on systemctl --quiet enable app-config app
-}
-
-# Begins the case of the fleet with the title $1. On each machine, $2 adds to the unit of a service that exits if its
-# port is invalid. It takes a second to start, so restarts at about the same time overlap.
-begin() {
-    title=$1 began=$SECONDS
+# Prints a line for each machine, which changes whenever nginx loads its files.
+workers() {
     local machine
-    for machine in "${fleet[@]}"; do
-        printf '[Service]\nEnvironment="ON_INVALID=exit 1" START_SECONDS=1\n%b\n' "$2" |
-            write /etc/systemd/system/app.service.d/case.conf
-        on systemctl daemon-reload
-        on systemctl start app-config app
-    done
-    until_current ${#fleet[@]}
-    for machine in "${fleet[@]}"; do on truncate --size=0 /var/lib/app/states; done
+    for machine in "${fleet[@]}"; do on "$machine" 'echo $(hostname) $(pgrep -xf "nginx: worker process")'; done
 }
 
-# Ends a case of the fleet. All services must run with the port $1. Exactly $2 must have been down, and never two at once.
-finish() {
-    local machine states='' down
-    for machine in "${fleet[@]}"; do
-        expect_port "$1"
-        states+=$(on cat /var/lib/app/states)$'\n'
+# Exactly $1 machines must have loaded files since the case began.
+expect_reloads() {
+    local reloaded
+    reloaded=$(comm -13 <(echo "$workers_before") <(workers) | wc -l)
+    [ "$reloaded" = "$1" ] || fail "$reloaded machines have reloaded nginx, instead of $1"
+}
+
+# Waits until the given machines serve the last good version.
+until_serving() {
+    local machine
+    for machine in "$@"; do
+        on "$machine" "until header=\$(curl -fso /dev/null -w '%header{x-version}' localhost) && [ \"\$header\" = '$version' ]
+            do sleep 0.2; done" || fail "$machine does not serve the version '$version'"
     done
-    # The machines share the clock of this host.
-    down=$(sort -n <<<"$states" | awk '
-        $3 == "down" && !is_down[$2] { is_down[$2] = 1; if (!seen[$2]++) ever++; if (++now > most) most = now }
-        $3 == "up" && is_down[$2] { is_down[$2] = 0; now-- }
-        END { print ever + 0 " in all, " most + 0 " at once" }')
-    [ "$down" = "$2 in all, 1 at once" ] || fail "$title: services that were down: $down"$'\n'"$states"
+}
+
+until_current() { expect 0 "until quoratectl rollout /nginx/ | grep -qx '${#fleet[@]} current'; do sleep 0.2; done"; }
+
+# Runs the function $2 as the case with the title $1. Afterwards, all machines must be current and serve good files.
+check() {
+    local title=$1 began=$SECONDS output workers_before
+    workers_before=$(workers)
+    $2
+    until_current
+    until_serving "${fleet[@]}"
     echo "ok      $title ($((SECONDS - began)) s)"
+}
+
+set_up() {
+    local machine
+    output=$(on $store "export ETCDCTL_USER=root:secret; $(block 'In production')" 2>&1) || fail "$output"
+    output=$(on $store "cd; $(block 'Create the repository')" 2>&1) || fail "$output"
+    for machine in "${fleet[@]}"; do
+        output=$(on "$machine" "$(block 'With systemd')" 2>&1) || fail "$machine: $output"
+    done
+    on m1 'runuser -u nobody -- test ! -r /etc/nginx/live/nginx.conf' || fail 'all users can read the files'
 }
 
 good_change() {
-    local title began error
-    begin 'a good change restarts one of five services at a time' ''
-    error=$(ctl put /app/db/port 5434 --wait 2>&1) || fail "$title: the wait fails: $error"
-    finish 5434 5
+    local machine
+    version=$((version + 1))
+    expect 0 "$(change "/X-Version/d; s/^\tserver_name _;/&\n\tadd_header X-Version $version;/" --keys-only)" \
+        'Applied by 5 reporters'
+    # No old worker answers once the wait has ended.
+    for machine in "${fleet[@]}"; do
+        [[ $(on "$machine" 'curl -fsI localhost') = *"X-Version: $version"* ]] || fail "$machine serves the old files"
+    done
+    expect 0 'sh deploy.sh --dry-run --keys-only --exit-code; quoratectl history /nginx/ --prefix --limit=1' 'Change the site'
 }
 
-value_kills_service() {
-    local title began error status=0
-    begin 'a value that kills the service costs one of five, and is undone' ''
-    error=$(ctl put /app/db/port 5434x --undo-on-failure 2>&1) || status=$?
-    [[ $status = 78 && $error = *rejected* ]] || fail "$title: the exit code is $status: $error"
-    [ "$(ctl get /app/db/port --print-value-only)" = 5434 ] || fail "$title: the value is not undone: $error"
-    finish 5434 1
+syntax_error() {
+    expect 78 "$(change 's/try_files/try_flies/')" 'unknown directive'
+    expect 0 "$(block 'A rollout stops' 'git revert')"
+    expect_reloads 0
 }
 
-value_kills_machine() {
-    local title began error status=0 dead undo
-    # The machine stops at once, without a signal to `sync`.
-    begin 'a value that kills the machine costs one of five' 'Restart=no\n[Unit]\nFailureAction=poweroff-immediate'
-    error=$(ctl put /app/db/port 5434y --wait 2>&1) || status=$?
-    dead=$(printf '%s\n' "${fleet[@]}" | grep -vxFf <("$lab" list)) || fail "$title: no machine has died: $error"
-    [[ $dead = m? ]] || fail "$title: several machines have died: $dead"
-    [[ $status = 78 && $error = *"$dead: "*'To undo: quoratectl '* ]] ||
-        fail "$title: the exit code is $status: $error"
-    read -ra undo <<<"${error##*To undo: quoratectl }"
-    error=$(ctl "${undo[@]}" --yes 2>&1) || fail "$title: undo fails: $error"
-    # The machine still has the fatal files, so it dies again unless they are replaced before the service starts.
+broken_site() {
+    expect 0 "$(block 'A rollout stops' 'return 500')" 'gone back' 'error: 500' '4 behind, 1 rejected'
+    until_serving "${fleet[@]}"
+    expect 0 "$(block 'A rollout stops' 'git revert')"
+    expect_reloads 1
+}
+
+broken_site_from_etcdctl() {
+    local failed
+    expect 78 "sed 's/try_files .*/return 500;/' conf/$site | etcdctl put /nginx/sites-enabled/default
+        quoratectl rollout /nginx/ --wait" 'error: 500'
+    until_serving "${fleet[@]}"
+    expect_reloads 1
+    failed=$(comm -13 <(echo "$workers_before") <(workers) | cut -d' ' -f1)
+    "$lab" reboot "$failed"
+    until_serving "$failed"
+    expect 79 'sh deploy.sh --dry-run --keys-only --exit-code'
+    expect 0 'sh deploy.sh --yes'
+}
+
+# nginx -t accepts a port that is in use. The reload then fails, and the old workers keep answering.
+refused_reload() {
+    local machine
+    for machine in "${fleet[@]}"; do
+        on "$machine" 'systemd-run --quiet --socket-property=ListenStream=82 true'
+    done
+    expect 78 "$(change 's/^\tserver_name _;/&\n\tlisten 82;/' --undo-on-failure)" 'timeout' 'undone'
+    expect 0 "$(block 'A rollout stops' 'git revert' | head -n 1)"
+    expect_reloads 1
+}
+
+# The first request for the site switches its machine off, without a signal to `sync`. nginx creates /run/fatal.log
+# whenever it reads these files.
+death_in_turn() {
+    local machine dead
+    for machine in "${fleet[@]}"; do
+        on "$machine" 'systemd-run --quiet --socket-property=ListenStream=81 --property=SuccessAction=poweroff-immediate true'
+    done
+    expect 78 "$(change 's|try_files .*|proxy_pass http://127.0.0.1:81; access_log /run/fatal.log;|')"
+    dead=$(printf '%s\n' "${fleet[@]}" | grep -vxFf <("$lab" list)) || fail "no machine has died: $output"
+    [[ $dead = m? && $output = *"$dead: "* ]] || fail "$dead have died: $output"
+    expect 0 'git revert --no-edit HEAD; sh deploy.sh --yes'
     "$lab" boot "$dead"
-    until_current ${#fleet[@]}
-    finish 5434 1
+    until_current
+    for machine in "${fleet[@]}"; do
+        on "$machine" 'test ! -e /run/fatal.log' || fail "$machine has read the fatal files"
+    done
+}
+
+# A machine that was off during a rollout lacks a file that the proven settings include.
+rejection_at_boot() {
+    local machine
+    for machine in "${fleet[@]:1}"; do on "$machine" 'touch /etc/nginx/local.conf'; done
+    "$lab" kill m1
+    expect 0 "until quoratectl rollout /nginx/ | grep -q '1 gone'; do sleep 0.2; done
+        $(change 's|^\tserver_name _;|&\n\tinclude /etc/nginx/local.conf;|' --ignore-gone)"
+    "$lab" boot m1
+    until_serving m1
+    on m1 'touch /etc/nginx/local.conf'
+}
+
+reboots() {
+    "$lab" reboot m1
+    until_serving m1
+    on $store 'systemctl stop quorate'
+    "$lab" reboot m2
+    until_serving m2
+    start_member
+    until_current
+    good_change
+}
+
+package_upgrade() {
+    "$lab" install m1 --reinstall nginx nginx-common
+    [ -z "$(on m1 'dpkg --verify nginx-common')" ] || fail "the package's files have changed"
+    good_change
+}
+
+start_member() {
+    on $store "systemd-run --quiet --unit=quorate quorate --data-dir=/var/lib/quorate \
+            --listen-client-urls=http://$endpoint --advertise-client-urls=http://$endpoint
+        until curl -fs $endpoint/readyz; do sleep 0.2; done" >/dev/null
 }
 
 "$lab" reset
 "$lab" up 6
-for name in "${fleet[@]}" $store; do "$lab" copy "$1/quoratectl" "$name:/usr/bin/"; done
-"$lab" copy "$1/quorate" $store:/usr/bin/
-for name in "${fleet[@]}"; do machine=$name install_app; done
-on_store systemd-run --quiet --unit=quorate quorate --data-dir=/var/lib/quorate \
-    --listen-client-urls=http://$endpoint --advertise-client-urls=http://$endpoint
-on_store sh -c 'until quoratectl put /app/db/host db1; do sleep 0.2; done' >/dev/null 2>&1
+"$lab" install $store nginx git etcd-client
+"$lab" copy "$programs/quorate" $store:/usr/bin/
+for name in "${fleet[@]}"; do "$lab" install "$name" nginx; done
+for name in "${fleet[@]}" $store; do "$lab" copy "$programs/quoratectl" "$name:/usr/bin/"; done
+start_member
+on $store 'quoratectl user add root:secret; quoratectl user grant-role root root; quoratectl auth enable
+    git config --global user.name test; git config --global user.email test@example.com' >/dev/null
 
-# shellcheck disable=SC2016
-reloads='ExecReload=kill -HUP $MAINPID'
-try 'a service that exits at its start' 'exit 1' ''
-try 'a service that exits on a reload' 'exit 1' "$reloads"
-try 'a service that is active between its crashes' 'sleep 2; exit 1' ''
-{ printf '[Service]\nExecStart=\n' && unit 'Know that the service runs the settings'; } |
-    write /etc/systemd/system/app-config.service.d/ask.conf
-try 'a service that survives a refused reload' true "$reloads"
-
-on rm /etc/systemd/system/app-config.service.d/ask.conf
-on systemctl daemon-reload
-on systemctl restart app-config
-good_change
-value_kills_service
-value_kills_machine
+check "five machines serve Debian's converted tree" set_up
+check 'a site that answers 500 reaches one machine, which goes back' broken_site
+check 'a good change reaches all machines' good_change
+check 'a syntax error reaches no service' syntax_error
+check 'a machine goes back from a change by etcdctl, and stays there after a reboot' broken_site_from_etcdctl
+check 'a reload that nginx refuses stops the rollout' refused_reload
+check 'a change that kills its machine kills one, which boots with the old files' death_in_turn
+check 'a machine that boots keeps its files if its check rejects the new ones' rejection_at_boot
+check 'machines reboot, also while the cluster is down' reboots
+check "an upgrade of the package keeps the repository's files" package_upgrade

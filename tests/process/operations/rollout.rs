@@ -233,6 +233,7 @@ fn pod_of_the_guide_follows_a_change_and_leaves() {
     let server = Server::start_alone(&program_under_test());
     let at = server.endpoint();
     let volume = tempfile::tempdir().unwrap();
+    let file = volume.path().join("app.yaml");
     let mut containers = pod.split("command: [quoratectl, ").skip(1).map(|rest| {
         let words = rest.split_once(']').unwrap().0.replace(", ", " ");
         command_line(at, &words.replace("/config", volume.path().to_str().unwrap()))
@@ -241,16 +242,16 @@ fn pod_of_the_guide_follows_a_change_and_leaves() {
     let (_, script) = pod.split_once("args: [--, sh, -c, '").unwrap();
     let script =
         script.split_once('\'').unwrap().0.replace("/config", volume.path().to_str().unwrap());
-    let script = format!("appctl() {{ test -s $2/a; }}; {script}");
-    ctl(at, "put /app/a 1");
+    let script = format!("curl() {{ cat {}; }}; {script}", file.display());
+    ctl(at, "put /app/app.yaml 1");
     output(&mut containers.next().unwrap());
-    assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"1");
+    assert_eq!(fs::read(&file).unwrap(), b"1");
     let mut sidecar = containers.next().unwrap();
     let sidecar =
         Machine(sidecar.args(["--", "sh", "-c", &script]).stdout(Stdio::null()).spawn().unwrap());
     until_listed(at, "1 current");
-    ctl(at, "put /app/a 2 --wait");
-    assert_eq!(fs::read(volume.path().join("a")).unwrap(), b"2");
+    ctl(at, "put /app/app.yaml 2 --wait");
+    assert_eq!(fs::read(&file).unwrap(), b"2");
     sidecar.stop(Signal::TERM);
     let left = ctl(at, "get quorate-reports: --prefix --keys-only");
     assert_eq!(left.trim(), "quorate-reports:/app/#/proven");
