@@ -4,6 +4,9 @@
 //! Three members run each scenario, and the trace is compared with the golden file in
 //! `tests/scripts/traces/`. The files document how Quorate works, and the test reports when that changes.
 //! `QUORATE_BLESS=1` rewrites them.
+//!
+//! A flush that no message awaits saves which entries the members have acknowledged. That happens at most once per
+//! election timeout.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
