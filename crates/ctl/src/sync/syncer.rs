@@ -336,9 +336,15 @@ impl Syncer<'_> {
     fn report(&mut self, sequel: Sequel) {
         let Progress { inventory, refusal, command_failure, skipped, is_inherited, .. } =
             &self.progress;
-        let rejection = self.progress.rejection.as_ref().zip(self.directory.label());
-        let reverted =
-            rejection.map(|(it, label)| it.failure(label.revision, command_failure.is_some()));
+        // Name the revision that the reports show, unless the keys of the files are unknown.
+        let label = self.directory.label().unwrap_or_default();
+        let revision =
+            Some(self.progress.published.revision).filter(|it| *it > 0).unwrap_or(label.revision);
+        let reverted = self
+            .progress
+            .rejection
+            .as_ref()
+            .map(|it| it.failure(revision, command_failure.is_some()));
         debug_assert_eq!(reverted.is_some(), sequel == Sequel::Revert);
         let failure = reverted.as_ref().or(refusal.as_ref()).or(command_failure.as_ref());
         // If the cluster was restored after this update was read, the next update replaces it.
