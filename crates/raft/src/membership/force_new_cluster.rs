@@ -74,17 +74,18 @@ pub enum ForceNewClusterError {
 
 /// A member that must not be removed, or must not remove the others.
 #[derive(Debug, thiserror::Error)]
-#[error("member {id} at {} {what}", .peer_urls.join(","))]
+#[error("member {id}{address} {what}")]
 pub struct ActiveMember {
     id: MemberId,
-    peer_urls: Vec<String>,
+    /// ` at URLS`; empty if they are unknown.
+    address: String,
     what: &'static str,
 }
 
 impl ActiveMember {
     fn new(id: u64, members: &StoredMembership, what: &'static str) -> ActiveMember {
-        let peer_urls = members.get_node(&id).map(|node| node.peer_urls.clone());
-        ActiveMember { id: MemberId(id), peer_urls: peer_urls.unwrap_or_default(), what }
+        let address = members.get_node(&id).map(|node| format!(" at {}", node.peer_urls.join(",")));
+        ActiveMember { id: MemberId(id), address: address.unwrap_or_default(), what }
     }
 
     pub(super) fn with_leader(id: u64, members: &StoredMembership) -> ActiveMember {

@@ -45,10 +45,17 @@ impl Membership {
         let log = &self.engine.replica.log;
         let members = log.membership().unwrap_or_default();
         let mut statuses = Vec::new();
+        let limit = LEADERLESS_ELECTION_TIMEOUTS * self.engine.election_timeout();
+        // A copy does not list the members of its original, but their leader keeps calling it.
+        if self.engine.replica.comparison.has_diverged()
+            && let Ok(original) =
+                tokio::time::timeout(limit, self.engine.peers.copied_disk().next_call()).await
+        {
+            return Err(ActiveMember::with_leader(original.leader, &members));
+        }
         if !log.is_sole_voter(me) {
             statuses = ask_others(&self.engine.peers, log, &members).await?;
             // This member may not have noticed yet that the others are gone.
-            let limit = LEADERLESS_ELECTION_TIMEOUTS * self.engine.election_timeout();
             let mut has_leader = self.view.watch_has_leader();
             if tokio::time::timeout(limit, has_leader.wait_for(|it| !*it)).await.is_err() {
                 return Err(ActiveMember::with_leader(me, &members));

@@ -157,10 +157,7 @@ impl Service<Request<tonic::body::Body>> for PeerChannel {
                 );
             };
             let mut response = result.inspect_err(|_| link.record(url, Outcome::Failed))?;
-            // A return address may be that of a copy, which has called under the member's id.
-            if url < link.urls.len() {
-                removed_members.check_response(response.headers(), &version);
-            }
+            removed_members.check_response(response.headers(), &version);
             if let Some(outcome) = outcome_of(&response) {
                 let other = Formation::of_refusal(response.headers());
                 if other.is_some() || matches!(outcome, Outcome::Answered) {

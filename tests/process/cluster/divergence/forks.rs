@@ -375,12 +375,14 @@ async fn volume_that_has_continued_alone_stops_no_member() {
 #[ignore = "slow"]
 async fn volume_that_has_continued_alone_elsewhere_stops_no_member() {
     let mut drill = Drill::alone_at(Address::Staging).await;
-    drill.write_without_original().await;
-    drill.start(WRONG, Side::Drill);
-    until_taken_out(&drill.cluster.members[WRONG]).await;
+    run_side(&mut drill.cluster, Side::Real, QUIET).await;
+    start_all(&mut drill.cluster, &[]).await;
+    drill.swap(WRONG).await;
     drill.assert_is_outvoted(WRONG).await;
 
-    // The operator can still choose its data.
+    // The operator can still choose its data, but not beside a cluster that works.
+    let refusal = try_ctl(drill.cluster.members[WRONG].endpoint(), "member continue-alone --yes");
+    assert!(refusal.unwrap_err().contains("has a leader"));
     for member in &mut drill.cluster.members[..WRONG] {
         member.kill().await;
     }
@@ -391,6 +393,20 @@ async fn volume_that_has_continued_alone_elsewhere_stops_no_member() {
         "{shown}"
     );
     assert_eq!(count(chosen, "Drill").await, 3);
+}
+
+/// Regression: such a survivor was mistaken for a clone, and the members that it had removed served in its place.
+#[tokio::test]
+#[ignore = "slow"]
+async fn survivor_that_has_continued_at_another_address_stops_the_members_that_return() {
+    let mut drill = Drill::alone_at(Address::Staging).await;
+    drill.start(WRONG, Side::Drill);
+    drill.cluster.members[WRONG].until_ready().await;
+    for at in 0..WRONG {
+        drill.start(at, Side::Real);
+        assert!(drill.cluster.members[at].until_exit(TIMEOUT).await.success());
+    }
+    assert_eq!(count(&drill.cluster.members[WRONG], "Drill").await, 3);
 }
 
 /// Nothing tells this clone from the survivor of a lost majority, which has served meanwhile behind a broken network.

@@ -11,14 +11,10 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::Formation;
-use crate::log::LogStore;
-use crate::peers::{FROM, Peers, TO, incarnation_in};
+use crate::peers::{Peers, TO, incarnation_in};
 
 /// Marks a misdirected call for the service, which sees no URI. It is never sent.
 const MISDIRECTED: &str = "quorate-misdirected";
-
-/// Marks a call for this member at an address that only its settings give it. It is never sent either.
-const NEW_ADDRESS: &str = "quorate-new-address";
 
 impl Peers {
     /// Sets the peer URLs that the flags give this member. They count beside those in its membership.
@@ -34,19 +30,13 @@ impl Peers {
         urls
     }
 
-    /// Marks `request` if it has neither this member's id nor the authority of one of its peer URLs. Marks that of a
-    /// removed member if it shows that this member's data has moved.
+    /// Marks `request` if it has neither this member's id nor the authority of one of its peer URLs.
     pub(in crate::peers) fn mark_if_misdirected<B>(&self, request: &mut Request<B>) {
-        let id =
-            |key: &str| u64::from_str_radix(request.headers().get(key)?.to_str().ok()?, 16).ok();
-        let Some(called) = request.uri().authority() else { return };
-        if id(TO) == Some(self.member_id) {
-            let is_removed = id(FROM).is_some_and(|from| self.removed_members.contains(from));
-            if is_removed && self.is_new_address(called) {
-                request.headers_mut().insert(NEW_ADDRESS, HeaderValue::from_static("1"));
-            }
+        let to = request.headers().get(TO).and_then(|id| id.to_str().ok());
+        if to.and_then(|id| u64::from_str_radix(id, 16).ok()) == Some(self.member_id) {
             return;
         }
+        let Some(called) = request.uri().authority() else { return };
         let stored = self.urls(self.member_id).unwrap_or_default();
         let mut own = stored.iter().chain(self.configured_urls.get().into_iter().flatten());
         if !own.any(|url| is_address_of(called, url)) {
@@ -54,22 +44,7 @@ impl Peers {
         }
     }
 
-    /// Whether the settings give this member the address `called`, and none of those that its data has.
-    fn is_new_address(&self, called: &Authority) -> bool {
-        let members = self.copied_disk.log().and_then(LogStore::membership).unwrap_or_default();
-        let Some(own) = members.get_node(&self.member_id) else { return false };
-        let stored = &own.peer_urls;
-        let configured = self.configured_urls();
-        configured.iter().any(|url| is_address_of(called, url))
-            && !stored.iter().any(|url| configured.contains(url) || is_address_of(called, url))
-    }
-
-    /// Whether the call with `metadata` is by a removed member, and to an address that this member's data lacks.
-    pub(in crate::peers) fn is_called_at_new_address(metadata: &MetadataMap) -> bool {
-        metadata.contains_key(NEW_ADDRESS)
-    }
-
-    /// Whether [`Peers::mark_if_misdirected`] has marked the call with `metadata` as misdirected.
+    /// Whether [`Peers::mark_if_misdirected`] has marked the call with `metadata`.
     pub(crate) fn is_misdirected(metadata: &MetadataMap) -> bool {
         metadata.contains_key(MISDIRECTED)
     }

@@ -1,18 +1,18 @@
 //! Tells the survivor of a lost majority from a copy of its disk that has continued alone.
 //!
 //! Both have removed the other members, and may lack entries that those have committed. The survivor must stop them if
-//! they return, and the copy must not. Either of two facts shows a copy:
+//! they return, and the copy must not. A survivor keeps every entry that it has ever acknowledged, whereas a copy lacks
+//! those that its original has acknowledged since. Every call names the last such entry; see `log/store/acknowledged.rs`.
+//! Addresses show nothing, because survivors move, too.
 //!
-//! - It lacks a committed entry that this very member has acknowledged to the caller's cluster. A survivor keeps all
-//!   that it has ever acknowledged. Every call names the last such entry; see `log/store/acknowledged.rs`.
-//! - It has removed the others at another address than the one at which it runs now, and is called.
+//! The copy refuses such a caller as one that has forked from it, stops reporting removals, and has *diverged* once the
+//! caller is a leader with a majority. A member whose history other voters have confirmed never does that, or two clusters
+//! would serve.
 //!
-//! The copy refuses such a caller as one that has forked from it. Unless other voters have confirmed its history, it also
-//! stops reporting removals, and has *diverged* once the caller is a leader with a majority.
-//!
-//! **Limit:** a copy shows neither fact if it has continued at the original's address, and the original has acknowledged
-//! nothing since it was copied. The removal then holds, because it may be all that protects the survivor's writes. The
-//! removed members keep their data, and `--quorate-serve-diverged` makes them forget the removal.
+//! **Limits:**
+//! - Nothing shows a copy whose original has acknowledged nothing since. The removal then holds, because it may be all that
+//!   protects a survivor's writes. The removed members keep their data, and `--quorate-serve-diverged` makes them forget it.
+//! - A sole survivor that was started from an older copy of its disk is a copy, and yields to a majority that returns.
 
 use std::sync::OnceLock;
 
@@ -82,10 +82,12 @@ impl CopiedDisk {
 
     /// Records that the disk is a copy, and its `original` if that has a majority.
     pub(super) fn record(&self, original: Option<Original>) {
-        self.finding.send_modify(|finding| {
-            if !matches!(finding, Finding::CopyOf(_)) {
+        self.finding.send_if_modified(|finding| {
+            let is_news = original.is_some() || matches!(finding, Finding::Nothing);
+            if is_news {
                 *finding = original.map_or(Finding::Copy, Finding::CopyOf);
             }
+            is_news
         });
     }
 
@@ -103,5 +105,11 @@ impl CopiedDisk {
             }
             findings.changed().await.expect("the sender lives as long as `self`");
         }
+    }
+
+    /// Completes when it calls again.
+    pub(crate) async fn next_call(&self) -> Original {
+        self.finding.subscribe().changed().await.expect("the sender lives as long as `self`");
+        self.original().await
     }
 }

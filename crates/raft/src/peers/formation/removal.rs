@@ -34,22 +34,17 @@ impl Peers {
 
     /// If the call of `from` shows that this disk is a copy, records that, and returns an index at which they differ.
     fn detect_copy(&self, from: u64, metadata: &MetadataMap) -> Option<u64> {
-        let log = self.copied_disk.log()?;
-        let index = match self.copied_disk.missing_index(metadata) {
-            Some(index) => index,
-            None if Peers::is_called_at_new_address(metadata) => {
-                log.membership()?.log_id().as_ref()?.index
-            }
-            None => return None,
-        };
-        if log.is_sole_voter(self.member_id) || !self.removed_members.is_confirmed() {
-            let has_majority = reports_majority(metadata) == Some(true);
-            if has_majority {
-                // Self-repair waits until the briefings show that the others can do without this member.
-                self.health.read_briefing(metadata);
-            }
-            self.copied_disk.record(has_majority.then_some(Original { leader: from, index }));
+        let is_alone = self.copied_disk.log()?.is_sole_voter(self.member_id);
+        if !is_alone && self.removed_members.is_confirmed() {
+            return None;
         }
+        let index = self.copied_disk.missing_index(metadata)?;
+        let has_majority = reports_majority(metadata) == Some(true);
+        if has_majority {
+            // Self-repair waits until the briefings show that the others can do without this member.
+            self.health.read_briefing(metadata);
+        }
+        self.copied_disk.record(has_majority.then_some(Original { leader: from, index }));
         Some(index)
     }
 }
