@@ -1,9 +1,8 @@
 //! A wait succeeds only if the reporters have run the values of its change.
 
 use std::fs;
-use std::process::Stdio;
-
-use support::wait::block_until;
+use std::io::{BufRead, BufReader, Read};
+use std::process::{Child, ChildStderr, Stdio};
 
 use super::fleet::Fleet;
 use crate::client::setup::programs;
@@ -46,14 +45,37 @@ fn wait_fails_if_its_values_were_replaced_before_all_had_run_them() {
 fn wait_for_a_change_that_is_rolled_back_fails() {
     let fleet = Fleet::new(2, 1);
     fleet.set("hold-slow", true);
-    let wait = fleet.spawn("put /app/v slow --undo-on-failure");
-    fleet.until_having("slow", 1);
+    let waits = ["put /app/v slow --undo-on-failure", "rollout /app/ --wait"]
+        .map(|line| start_wait(&fleet, line));
     fleet.ctl("rollback /app/ --to=2 --yes");
     fleet.set("hold-slow", false);
-    let output = wait.wait_with_output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(78) && error.contains("replaced by revision"), "{error}");
-    block_until("all are back", || (fleet.having("first").len() == 2).then_some(()));
+    for (mut wait, mut printed) in waits {
+        let mut error = String::new();
+        printed.read_to_string(&mut error).unwrap();
+        assert_eq!(wait.wait().unwrap().code(), Some(78), "{error}");
+        assert!(error.contains("replaced by revision"), "{error}");
+    }
+}
+
+#[test]
+fn wait_for_a_prefix_ignores_later_changes_of_keys_that_all_have_run() {
+    let fleet = Fleet::new(2, 1);
+    fleet.ctl("put /app/other 1 --wait");
+    fleet.set("hold-slow", true);
+    fleet.ctl("put /app/v slow");
+    let (mut wait, _printed) = start_wait(&fleet, "rollout /app/ --wait");
+    fleet.ctl("put /app/other 2");
+    fleet.ctl("put /app/added 1");
+    fleet.set("hold-slow", false);
+    assert!(wait.wait().unwrap().success());
+}
+
+/// Starts a command, and returns it with the rest of its standard error once it waits for the reporters.
+fn start_wait(fleet: &Fleet, line: &str) -> (Child, BufReader<ChildStderr>) {
+    let mut wait = fleet.spawn(line);
+    let mut printed = BufReader::new(wait.stderr.take().unwrap());
+    assert!(printed.by_ref().lines().any(|line| line.unwrap().starts_with("Waiting")));
+    (wait, printed)
 }
 
 #[test]

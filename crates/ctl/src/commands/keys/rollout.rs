@@ -93,7 +93,7 @@ pub(crate) async fn run(
     if args.forget_gone || !args.forget.is_empty() {
         forget(args, &client, &scope).await?;
     }
-    let waited = args.wait.keys_only(args.keys_only).for_rollout(&client, &scope).await;
+    let waited = args.wait.keys_only(args.keys_only).for_prefix(&client, scope.prefix()).await;
     let mut survey = client.explained(Survey::take(&client, &scope, None)).await?;
     if args.keys_only {
         survey.hide_output();

@@ -48,6 +48,14 @@ impl Scope {
         }
     }
 
+    pub(super) fn contains(&self, wanted: &Bytes) -> bool {
+        match self {
+            Scope::Prefix(prefix) => wanted.starts_with(prefix),
+            Scope::Keys(keys) => keys.binary_search(wanted).is_ok(),
+            Scope::Range { key, end } => key <= wanted && (**end == *b"\0" || wanted < end),
+        }
+    }
+
     /// Whether a reporter that follows `followed` sees one of the keys.
     fn overlaps(&self, followed: &[u8]) -> bool {
         match self {
@@ -92,7 +100,10 @@ impl Scope {
             let is_boundary = end == prefix.len() || prefix[end - 1].is_ascii_punctuation();
             if is_boundary && read.as_ref().is_err_and(is_denied) {
                 read = read_reports(client, &prefix[..end], revision).await;
-                if read.is_ok() {
+                // A permission for the prefix that reporters follow is the usual one.
+                let is_followed =
+                    |reports: &Vec<Report>| reports.iter().any(|it| it.prefix == prefix[..end]);
+                if read.as_ref().is_ok_and(|reports| !is_followed(reports)) {
                     warn_of_hidden(&prefix[..end]);
                 }
             }

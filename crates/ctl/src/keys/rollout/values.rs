@@ -3,8 +3,10 @@
 //! A reporter may skip revisions, so one that has applied a later revision need not have run the change. That counts
 //! only if the keys of the change had the same values there. A reporter that was seen with them keeps counting, whatever
 //! it applies afterwards.
+//!
+//! A wait for a whole range has no change of its own. It stands for the keys that some reporter has yet to apply.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +26,7 @@ use crate::error::Error;
 /// How long an error waits for the number of the revision that has replaced a value.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The keys of a scope that exist at some revision.
+/// The keys of a change that exist at some revision.
 type State = BTreeMap<Bytes, KeyValue>;
 
 /// What a reporter's last success says about the change.
@@ -39,7 +41,7 @@ enum Verdict {
 /// The values of a change, and the reporters that have run them.
 pub(super) struct Values<'a> {
     client: &'a Client,
-    scope: &'a Scope,
+    keys: Vec<Bytes>,
     revision: i64,
     /// `None` if the user may not read the keys, or their revision was compacted at once.
     written: Option<State>,
@@ -53,12 +55,22 @@ pub(super) struct Values<'a> {
 
 impl<'a> Values<'a> {
     /// Reads the keys of `scope` at the `revision` of the change.
-    pub(super) async fn read(client: &'a Client, scope: &'a Scope, revision: i64) -> Values<'a> {
+    pub(super) async fn read(client: &'a Client, scope: &Scope, revision: i64) -> Values<'a> {
+        let keys = match scope {
+            Scope::Keys(keys) => Some(keys.clone()),
+            Scope::Prefix(_) | Scope::Range { .. } => {
+                pending_keys(client, scope, revision).await.ok()
+            }
+        };
+        let written = match &keys {
+            Some(keys) => read_state(client, keys, revision).await.ok(),
+            None => None,
+        };
         Values {
             client,
-            scope,
+            keys: keys.unwrap_or_default(),
             revision,
-            written: read_state(client, scope, revision).await.ok(),
+            written,
             confirmed: HashSet::new(),
             verdicts: HashMap::new(),
             replaced: None,
@@ -113,7 +125,7 @@ impl<'a> Values<'a> {
         };
         let state = match revision {
             Some(revision) if revision == self.revision => return Ok(Verdict::Ran),
-            Some(revision) => match read_state(self.client, self.scope, revision).await {
+            Some(revision) => match read_state(self.client, &self.keys, revision).await {
                 Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => None,
                 state => Some(state?),
             },
@@ -121,7 +133,7 @@ impl<'a> Values<'a> {
         };
         let Some(state) = state else {
             // Keys that were not written since had their values in every later revision.
-            let current = read_state(self.client, self.scope, 0).await?;
+            let current = read_state(self.client, &self.keys, 0).await?;
             let is_touched = difference(written, &current, prefix, |kv| kv.mod_revision).is_some();
             return Ok(if is_touched { Verdict::Open } else { Verdict::Ran });
         };
@@ -140,7 +152,7 @@ impl<'a> Values<'a> {
     /// Names the revision that has replaced a value of the change; `None` if none is known to have.
     pub(super) async fn replacement(&self) -> Option<String> {
         let written = self.written.as_ref()?;
-        let current = read_state(self.client, self.scope, 0).await.ok();
+        let current = read_state(self.client, &self.keys, 0).await.ok();
         let differing =
             current.as_ref().and_then(|it| difference(written, it, b"", |kv| &kv.value));
         let key = self.replaced.as_ref().or(differing)?;
@@ -178,22 +190,52 @@ fn difference<'s, T: PartialEq>(
     keys.find(|key| one.get(*key).map(&aspect) != other.get(*key).map(&aspect))
 }
 
-/// Reads `scope` at `revision`. In a range, keys with a lease are left out, because they belong to running clients.
-async fn read_state(client: &Client, scope: &Scope, revision: i64) -> Result<State, Error> {
-    let request = |key, range_end| RangeRequest { key, range_end, revision, ..Default::default() };
-    let by_key = |kv: KeyValue| (kv.key.clone(), kv);
-    let (key, range_end) = match scope {
-        Scope::Keys(keys) => {
-            let found = read_first(client, keys, |key| request(key.clone(), Bytes::new())).await?;
-            return Ok(found.into_iter().flatten().map(by_key).collect());
-        }
-        Scope::Prefix(prefix) => prefix_range(prefix),
-        Scope::Range { key, end } => (key.clone(), end.clone()),
-    };
-    let mut pages = Pages::new(client, request(key, range_end));
-    let mut state = State::new();
-    while let Some(page) = pages.next().await? {
-        state.extend(page.into_iter().filter(|kv| kv.lease == 0).map(by_key));
+async fn read_state(client: &Client, keys: &[Bytes], revision: i64) -> Result<State, Error> {
+    let request = |key: &Bytes| RangeRequest { key: key.clone(), revision, ..Default::default() };
+    let found = read_first(client, keys, request).await?;
+    Ok(found.into_iter().flatten().map(|kv| (kv.key.clone(), kv)).collect())
+}
+
+/// The keys of `scope` that have changed between the last success of some running reporter and `revision`.
+async fn pending_keys(client: &Client, scope: &Scope, revision: i64) -> Result<Vec<Bytes>, Error> {
+    let mut oldest = BTreeMap::new();
+    for report in scope.reports(client).await?.into_iter().filter(|report| report.is_alive) {
+        let applied = report.record.map_or(0, |record| record.revision);
+        let known = oldest.entry(report.prefix).or_insert(applied);
+        *known = applied.min(*known);
     }
-    Ok(state)
+    let mut pending = BTreeSet::new();
+    for (prefix, applied) in oldest {
+        // One of the two prefixes begins with the other.
+        let prefix = scope.prefix().max(&prefix[..]);
+        let written = list(client, prefix, revision).await?;
+        // Without that history, deletions go unnoticed.
+        let earlier = match applied {
+            0 => BTreeMap::new(),
+            _ => list(client, prefix, applied).await.unwrap_or_default(),
+        };
+        pending.extend(earlier.into_keys().filter(|key| !written.contains_key(key)));
+        pending.extend(written.into_iter().filter(|(_, at)| *at > applied).map(|(key, _)| key));
+    }
+    Ok(pending.into_iter().filter(|key| scope.contains(key)).collect())
+}
+
+/// The keys with `prefix` at `revision`, each with its last revision. Those with a lease belong to running clients, and are
+/// left out.
+async fn list(
+    client: &Client,
+    prefix: &[u8],
+    revision: i64,
+) -> Result<BTreeMap<Bytes, i64>, Error> {
+    let (key, range_end) = prefix_range(prefix);
+    // A read of keys alone omits their leases.
+    let mut pages =
+        Pages::new(client, RangeRequest { key, range_end, revision, ..Default::default() });
+    let mut keys = BTreeMap::new();
+    while let Some(page) = pages.next().await? {
+        let settings = page.into_iter().filter(|kv| kv.lease == 0);
+        // Copy the key, or it would keep the whole response in memory.
+        keys.extend(settings.map(|kv| (Bytes::copy_from_slice(&kv.key), kv.mod_revision)));
+    }
+    Ok(keys)
 }

@@ -123,18 +123,9 @@ impl WaitArgs {
         self.wait(client, &scope, None, revision.map(Written::As)).await
     }
 
-    /// With `--wait`, waits until the reporters of `prefix` have run its current settings, which the command has asked for.
-    pub(crate) async fn for_prefix(&self, client: &Client, prefix: Bytes) -> Result<(), Error> {
-        self.wait(client, &Scope::Prefix(prefix), None, None).await
-    }
-
-    /// With `--wait`, waits until the reporters of `scope` have its current settings or any later ones.
-    pub(crate) async fn for_rollout(&self, client: &Client, scope: &Scope) -> Result<(), Error> {
-        let Some(limit) = self.wait else { return Ok(()) };
-        let revision = scope.revision(client).await;
-        let survey = Box::pin(until_settled(client, scope, revision, None, limit)).await;
-        let waited = Waited { scope, revision, written: None, is_fallback: false, values: None };
-        Box::pin(self.conclude(client, survey, waited)).await
+    /// With `--wait`, waits until the reporters of `prefix` have run its current settings.
+    pub(crate) async fn for_prefix(&self, client: &Client, prefix: &[u8]) -> Result<(), Error> {
+        self.wait(client, &Scope::Prefix(Bytes::copy_from_slice(prefix)), None, None).await
     }
 
     /// The change may have killed a reporter that is gone in its turn, so that one is never ignored.
@@ -272,11 +263,11 @@ impl<'a> Waited<'a> {
     async fn poll(
         &mut self,
         client: &'a Client,
-        scope: &'a Scope,
+        scope: &Scope,
         limit: Option<Duration>,
     ) -> Result<Survey, quorate_client::Error> {
         if let Some(revision) = self.revision {
-            self.values = Some(Values::read(client, scope, revision).await);
+            self.values = Some(Box::pin(Values::read(client, scope, revision)).await);
         }
         until_settled(client, scope, self.revision, self.values.as_mut(), limit).await
     }

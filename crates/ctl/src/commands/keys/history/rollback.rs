@@ -188,7 +188,7 @@ async fn wait(
                     plan.changes.iter().filter_map(|event| Some(event.kv.as_ref()?.key.clone()));
                 wait.for_changes(client, keys, &Scope::Prefix(prefix), Written::UpTo(written)).await
             }
-            None => wait.for_prefix(client, prefix).await,
+            None => wait.for_prefix(client, &prefix).await,
         }
     });
     let Some(revision) = written else { return waiting.await };
