@@ -112,6 +112,19 @@ impl Directory {
         ))
     }
 
+    /// If an earlier process has died in a trial, switches back to the files that it has kept. That needs no cluster.
+    pub(super) fn return_to_kept(&mut self) -> io::Result<()> {
+        let kept = self.kept.as_ref().filter(|kept| disk::is_directory(kept));
+        let (Some(kept), Some(path)) = (kept, self.link.target()?) else { return Ok(()) };
+        if *kept != path {
+            let mut changed = disk::leaves(kept, &[])?;
+            changed.extend(disk::leaves(&path, &[]).unwrap_or_default());
+            self.link.switch(kept, &changed)?;
+            self.retired.push_back(Retired { until: now() + GRACE, path, generation: None });
+        }
+        Ok(())
+    }
+
     /// Stores `standing`, and deletes the generation that only the earlier one has kept.
     pub(super) fn set_standing(&mut self, standing: &Standing) -> io::Result<()> {
         standing.write(self.store())?;

@@ -54,10 +54,15 @@ impl Rejection {
         }
     }
 
+    /// The failure of the command.
+    pub(super) fn cause(&self) -> Failure {
+        Failure { error: Error::General(self.error.clone()), output: self.output.clone() }
+    }
+
     /// What the machine reports, now that it has the files of `revision` again.
     pub(super) fn failure(&self, revision: i64, is_failing: bool) -> Failure {
         let sequel = if is_failing { ", which fails, too" } else { "" };
         let text = format!("{}; it has gone back to revision {revision}{sequel}", self.error);
-        Failure { error: Error::General(text), output: self.output.clone() }
+        Failure { error: Error::General(text), ..self.cause() }
     }
 }

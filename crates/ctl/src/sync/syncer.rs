@@ -161,8 +161,15 @@ impl Syncer<'_> {
                 Event::Timer | Event::Turn => {}
             }
             let is_over = |it: &mut Rejection| has_turn || it.proof != Proof::of(&self.files);
-            if self.progress.rejection.take_if(is_over).is_some() {
+            if let Some(rejection) = self.progress.rejection.take_if(is_over) {
                 Rejection::delete(self.directory.store())?;
+                if let Some(reports) = self.reports.as_mut().filter(|_| has_turn) {
+                    reports.report(
+                        &self.progress.inventory,
+                        Some(&rejection.cause()),
+                        Sequel::Retry,
+                    );
+                }
                 retry.reset_pause();
             }
             retry = match self.needs_turn() && !has_turn {
@@ -177,18 +184,23 @@ impl Syncer<'_> {
 
     /// Applies the last proven settings, without a turn. Newer ones follow after a success or a final failure.
     async fn start(&mut self) -> Result<Retry, Error> {
-        self.apply_start().await?;
+        let origin = self.apply_start().await?;
         let mut retry = Retry::NONE.after_attempt(self.advance().await?);
         while let Some(time) = retry.at.filter(|_| self.is_retrying()) {
             sleep_until(time.into()).await;
             retry = retry.after_attempt(self.advance().await?);
         }
-        self.progress.rejection = Rejection::read(self.directory.store());
+        match origin {
+            // The settings have changed since the machine has gone back, if it has.
+            Origin::Newest => Rejection::delete(self.directory.store())?,
+            _ => self.progress.rejection = Rejection::read(self.directory.store()),
+        }
         Ok(retry)
     }
 
     /// Makes the settings with which `--max-parallel` starts the last update.
     async fn apply_start(&mut self) -> Result<Origin, Error> {
+        self.directory.return_to_kept()?;
         let chooser = Chooser {
             client: self.client,
             prefix: self.prefix,

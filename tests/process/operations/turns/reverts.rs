@@ -113,3 +113,28 @@ fn machine_without_turns_keeps_the_files_that_fail() {
     fleet.not_applied("put /app/v bad --wait");
     assert_eq!(fleet.read("web/v"), "bad");
 }
+
+/// Regression: the machine rejected these settings again without an attempt.
+#[test]
+#[ignore = "slow"]
+fn machine_forgets_a_failure_that_was_undone_while_it_was_stopped() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.not_applied("put /app/v flaky --wait");
+    fleet.stop("m0", Signal::TERM);
+    fleet.ctl("put /app/v first");
+    fleet.start("m0", &[]);
+    fleet.until_listed("1 current");
+    fleet.set("steady", true);
+    fleet.ctl("put /app/v flaky --wait");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn machine_that_has_died_in_its_turn_goes_back_without_the_cluster() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.ctl("put /app/v fatal");
+    fleet.until_having("fatal", 1);
+    fleet.stop("m0", Signal::KILL);
+    fleet.server.kill().await;
+    fleet.start("m0", &[]);
+    fleet.until_having("first", 1);
+}
