@@ -494,8 +494,8 @@ impl Round<'_> {
             reason = "other members of the new cluster cannot be reached; it will start without them soon";
             tracing::warn!(silent, seconds_left = left.as_secs() + 1, error, "{reason}");
         } else if self.other_cluster != OtherCluster::Absent {
-            reason =
-                "this member waits with its imported data, because another member has other data";
+            reason = "this member waits with its imported data, because another member has other data. If the restore is \
+                      to replace that, run `quoratectl member reset` there";
             tracing::warn!(error, "{reason}");
         } else if self.bases().any(is_newer) {
             reason =

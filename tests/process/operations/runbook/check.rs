@@ -29,6 +29,7 @@ pub(super) const ADVICE: &[&str] = &[
     "a restore has failed or is incomplete",
     "already running with other data",
     "another incarnation",
+    "another member has other data",
     "has had no leader since it started",
     "has never had another member",
     "has other data, and lists",
