@@ -220,6 +220,16 @@ fn digest_begins_anew_after_an_import() {
     assert_eq!(digests[0], digests[1]);
 }
 
+/// Regression: members that got the restored state by a snapshot took its leaders for a fork of the new log.
+#[test]
+fn leaderships_begin_anew_after_an_import() {
+    let state = filled();
+    assert_ne!(state.leaderships().count(), 0);
+    let backend = Arc::clone(state.backend());
+    Import::adopt(&*backend, ImportOptions::default()).unwrap();
+    assert_eq!(State::open(backend, OPTIONS).unwrap().leaderships().count(), 0);
+}
+
 /// Members of different releases compare their digests, so the value must not change within a feature level.
 #[test]
 fn digest_of_level_7_is_stable() {

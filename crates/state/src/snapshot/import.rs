@@ -141,7 +141,12 @@ impl<'a> Import<'a> {
         import.raise_to(&cluster.level.to_be_bytes())?;
         (import.newest, import.clock_ms) = (progress.revision, progress.time_unix_ms);
         import.rate_limits = cluster.rate_limits;
-        let of_the_log = [schema::renewals_keys(), schema::requests_keys(), schema::staged_keys()];
+        let of_the_log = [
+            schema::leadership_keys(),
+            schema::renewals_keys(),
+            schema::requests_keys(),
+            schema::staged_keys(),
+        ];
         for (start, end) in of_the_log.into_iter().chain([schema::member_keys()]) {
             backend.scan(start, end, &mut |key, _| {
                 import.batch.remove(Bytes::copy_from_slice(key));
