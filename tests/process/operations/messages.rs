@@ -151,7 +151,8 @@ fn automatic_undo_says_what_it_undoes() {
     let at = server.endpoint();
     reject_and_undo(at, " --message=Red\x1b!");
     let listed = revisions(at, "/app/color");
-    let (undo, undone) = (&listed[0]["revision"], &listed[1]["revision"]);
+    let undo = &listed[0]["revision"];
+    let undone = &listed[1]["revision"];
     let message = format!("Automatic undo of revision {undone}: Red\x1b!");
     assert_eq!(column(&listed, "message"), json!([message, "Red\x1b!", null]));
 

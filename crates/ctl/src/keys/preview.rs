@@ -26,7 +26,7 @@ impl PreviewArgs {
         self.keys_only || !(self.dry_run || io::stdout().is_terminal())
     }
 
-    /// The result of a dry run that has found so many `changes`.
+    /// The result of a dry run that has found this number of `changes`.
     pub(crate) fn end_dry_run(self, changes: usize) -> Result<(), Error> {
         debug_assert!(self.dry_run);
         if self.exit_code && changes > 0 { Err(Error::Differs) } else { Ok(()) }
