@@ -825,6 +825,7 @@
         "quorate.operate.Survivor.Other.name",
         "quorate.operate.Survivor.Other.peer_urls",
         "quorate.operate.Survivor.committed_index",
+        "quorate.operate.Survivor.has_diverged",
         "quorate.operate.Survivor.id",
         "quorate.operate.Survivor.last_index",
         "quorate.operate.Survivor.name",

@@ -775,6 +775,7 @@ static QUORATE_OPERATE_SURVIVOR: Message = Message { name: "quorate.operate.Surv
     Field { number: 3, name: "last_index", json_name: "lastIndex", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 4, name: "committed_index", json_name: "committedIndex", kind: Kind::Uint64, is_repeated: false, oneof: "" },
     Field { number: 5, name: "others", json_name: "others", kind: Kind::Message(&QUORATE_OPERATE_SURVIVOR_OTHER), is_repeated: true, oneof: "" },
+    Field { number: 6, name: "has_diverged", json_name: "hasDiverged", kind: Kind::Bool, is_repeated: false, oneof: "" },
 ] };
 static QUORATE_OPERATE_LOGCURSOR: Message = Message { name: "quorate.operate.LogCursor", fields: &[
     Field { number: 1, name: "incarnation", json_name: "incarnation", kind: Kind::Uint64, is_repeated: false, oneof: "" },
