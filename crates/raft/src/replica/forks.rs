@@ -101,10 +101,12 @@ impl Forks {
         is_confirmed: bool,
     ) -> Result<(), Status> {
         let leader = request.vote.leader_id;
-        let entries = request.entries.iter().map(|entry| entry.log_id);
-        let found = self.log.contradiction(claim, request.prev_log_id.into_iter().chain(entries));
         let is_outdated = self.log.saved_vote().is_some_and(|vote| vote > request.vote);
-        // An outdated leader may have entries that were replaced. openraft tells it of its successor.
+        // An outdated leader may have entries that were replaced, even in its own log since it built the request. Its
+        // claim is newer then, and says nothing about them. openraft tells it of its successor.
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let ids = request.prev_log_id.into_iter().chain(entries).filter(|_| !is_outdated);
+        let found = self.log.contradiction(claim, ids);
         let Some(found) = found.filter(|found| found.is_fork || !is_outdated) else {
             if !is_outdated {
                 *self.accepted.lock() = Some(leader);
