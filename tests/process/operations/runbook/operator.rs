@@ -185,7 +185,8 @@ impl Operator {
             }
             Some(("time", "passes")) => {
                 self.await_backup();
-                self.lab.run("TIME=$(date -u +%FT%TZ)");
+                // A whole second could precede the first base of a backup that has just begun.
+                self.lab.run("TIME=$(date -u +%FT%T.%3NZ)");
                 self.earlier_keys.clone_from(&self.keys);
                 self.check(&VOTERS);
                 self.await_backup();
