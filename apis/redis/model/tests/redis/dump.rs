@@ -218,9 +218,11 @@ fn forged_payloads_do_no_harm() {
     let mut random = fastrand::Rng::with_seed(seed);
     let payloads: Vec<_> = payloads().collect();
     let mut space = Keyspace::default();
-    space.begin_entry(1000, 7, false);
     let mut accepted = 0;
     for _ in 0..20_000 {
+        // Each payload is an entry, because the commands of one entry share a limit on their steps.
+        let _ = space.finish();
+        space.begin_entry(1000, 7, false);
         let (_, payload) = &payloads[random.usize(..payloads.len())];
         let mut forged = payload.clone();
         for _ in 0..=random.usize(..3) {
