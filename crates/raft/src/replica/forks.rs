@@ -68,7 +68,12 @@ impl Forks {
         request: &VoteRequest<TypeConfig>,
         claim: &Claim,
     ) -> Candidate {
-        match self.log.contradiction(claim, request.last_log_id.into_iter()) {
+        // The claim is newer than a request that was held back, so only the claim can show a fork.
+        let of_request = || {
+            let found = self.log.contradiction(claim, request.last_log_id.into_iter())?;
+            Some(Contradiction { is_fork: false, ..found })
+        };
+        match self.log.contradiction(claim, [].into_iter()).or_else(of_request) {
             None => Candidate::Eligible,
             Some(Contradiction { is_fork: false, .. }) => {
                 let last =
