@@ -11,10 +11,17 @@ export class ApiError extends Error {
   }
 }
 
+/** A request that got no response, so that it is unknown whether the member has received it. */
+export class NoResponse extends Error {}
+
+/**
+ * Whether the member has refused a request for good. After a timeout (408), a cancellation (499) or a failure of the
+ * member, a write may still be committed, and a read may succeed next time.
+ */
+export const isRefusal = (error: unknown): boolean =>
+  error instanceof ApiError && error.status < 499 && error.status !== 408;
+
 export function messageOf(error: unknown): string {
-  if (error instanceof DOMException && error.name === "TimeoutError") {
-    return "The member did not respond in time.";
-  }
   return error instanceof Error ? error.message : String(error);
 }
 
@@ -29,38 +36,44 @@ const TIMEOUT_MS = 8000;
 /** etcd's messages for a missing or expired login. The gateway returns some of them as a bad request. */
 const LOGIN = /user name is empty|invalid auth token|revision of auth store is old/;
 
-async function refusal(response: Response, session: number): Promise<ApiError> {
-  const text = await response.text();
-  let message = text.trim();
+function refusal(status: number, text: string, session: number): ApiError {
+  let message = text.trim() || `status ${status}`;
   try {
     message = (JSON.parse(text) as { message?: string }).message ?? message;
   } catch {
     // The body is not JSON, so use it as the message.
   }
-  if (session === sessions.peek() && (response.status === 401 || LOGIN.test(message))) {
+  if (session === sessions.peek() && (status === 401 || LOGIN.test(message))) {
     needsLogin.value = true;
   }
-  return new ApiError(response.status, message.replace(/^etcdserver: /, ""));
+  return new ApiError(status, message.replace(/^etcdserver: /, ""));
 }
 
-async function request(path: string, init: RequestInit): Promise<Response> {
+/** Replaces the browser's words for a failed request, such as "Failed to fetch". */
+function noResponse(error: Error): never {
+  const isLate = error.name === "TimeoutError" || error.name === "AbortError";
+  throw new NoResponse(
+    isLate ? "The member did not respond in time." : "The connection to the member failed.",
+  );
+}
+
+async function request<T>(path: string, init: RequestInit, timeoutMs: number): Promise<T> {
   const session = sessions.peek();
-  const response = await fetch(`api/${path}`, { credentials: "same-origin", ...init });
+  const signal = AbortSignal.timeout(timeoutMs);
+  const response = await fetch(`api/${path}`, { credentials: "same-origin", signal, ...init }).catch(
+    noResponse,
+  );
+  const text = await response.text().catch(noResponse);
   if (!response.ok) {
-    throw await refusal(response, session);
+    throw refusal(response.status, text, session);
   }
-  return response;
+  return JSON.parse(text) as T;
 }
 
-export async function get<T>(path: string): Promise<T> {
-  const response = await request(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  return (await response.json()) as T;
-}
+export const get = <T>(path: string): Promise<T> => request(path, {}, TIMEOUT_MS);
 
-export async function post<T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> {
-  const init = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) };
-  return (await (await request(path, init)).json()) as T;
-}
+export const post = <T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> =>
+  request(path, { method: "POST", body: JSON.stringify(body) }, timeoutMs);
 
 /** The beginning of a value that has `length` bytes. */
 export interface Excerpt {

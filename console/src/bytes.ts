@@ -2,6 +2,8 @@
  * Keys and values. They are bytes, not text, and are kept as strings whose characters are 0 to 255: such strings sort
  * like the store, and work as keys of a Map.
  */
+import { type Mark, marksOf, split, splitBinary } from "./marks";
+
 export type Bytes = string & { readonly __bytes: true };
 
 export const EMPTY = "" as Bytes;
@@ -62,20 +64,17 @@ export function fieldText(text: string): { text: string; lineEnd: string } | und
 
 const hex = (byte: number): string => byte.toString(16).padStart(2, "0");
 
-/** Characters that are invisible or change the direction of the text after them. */
-const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
-
-/** The bytes as readable text on one line. Everything that is not visible is escaped. */
-export function readable(bytes: Bytes): string {
+/** The bytes as the plain parts and the marks of one line. */
+export function lineParts(bytes: Bytes): (string | Mark)[] {
   const text = toText(bytes);
-  if (text === undefined) {
-    return bytes.replace(/[^ -~]/g, (character) => `\\x${hex(character.charCodeAt(0))}`);
-  }
-  return text.replace(HIDDEN, (character) => {
-    const code = character.codePointAt(0) ?? 0;
-    return code < 0x80 ? `\\x${hex(code)}` : `\\u{${code.toString(16)}}`;
-  });
+  return text === undefined ? splitBinary(bytes) : split(text, marksOf(text, "line"));
 }
+
+/** The bytes as text on one line. Different bytes give texts that look different. */
+export const readable = (bytes: Bytes): string =>
+  lineParts(bytes)
+    .map((part) => (typeof part === "string" ? part : part.sign))
+    .join("");
 
 export const readableText = (text: string): string => readable(fromText(text));
 
@@ -131,7 +130,7 @@ export function shellWord(key: Bytes): string {
   if (text !== undefined && /^[\w/.:@%+=,-]+$/.test(text)) {
     return text;
   }
-  if (text !== undefined && text.search(HIDDEN) < 0) {
+  if (text !== undefined && !/(?! )[\p{C}\p{Z}]/u.test(text)) {
     return `'${text.replace(/'/g, `'\\''`)}'`;
   }
   const escaped = key.replace(/[^ -~]|['\\]/g, (it) =>

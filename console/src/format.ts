@@ -57,6 +57,9 @@ export function time(unixMs: number): string {
   return `${local.slice(0, 10)} ${local.slice(11, 19)} ${zone}`;
 }
 
+/** The time of day in the viewer's zone, such as "14:05:09". */
+export const timeOfDay = (unixMs: number): string => time(unixMs).slice(11, 19);
+
 export function plural(number: number, noun: string): string {
   return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 }

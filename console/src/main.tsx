@@ -3,9 +3,11 @@ import { type ComponentChildren, render } from "preact";
 import { useEffect } from "preact/hooks";
 import { needsLogin } from "./api";
 import { APIS } from "./apis";
-import { overview, user, watchCluster } from "./cluster";
+import { isEditing, overview, user, watchCluster } from "./cluster";
+import type { Draft } from "./drafts";
 import { followCluster } from "./failover";
 import { view } from "./route";
+import { guardPage, QuestionDialog, Tray } from "./views/action";
 import { ApiPage } from "./views/api";
 import { CoordinationPage } from "./views/coordination";
 import { DynamoDbPage } from "./views/dynamodb";
@@ -33,6 +35,11 @@ const PAGES = new Map<string, () => ComponentChildren>([
 function currentPage(): string {
   const name = ["key", "prefix"].includes(view.value) ? "keys" : view.value;
   return PAGES.has(name) ? name : "";
+}
+
+function resume({ address }: Draft): void {
+  isEditing.value = true;
+  location.assign(address);
 }
 
 function App() {
@@ -64,10 +71,13 @@ function App() {
           Cluster {overview.value?.cluster_id} · <a href="licenses.txt">Licenses</a>
         </footer>
       </main>
+      <Tray resume={resume} />
+      <QuestionDialog />
     </div>
   );
 }
 
 render(<App />, document.getElementById("app") as HTMLElement);
+guardPage();
 watchCluster();
 followCluster();

@@ -1,5 +1,7 @@
 /** Pages through a list that the member sends in parts. Only one page is kept, however long the list is. */
 import { signal } from "@preact/signals";
+import { isRefusal } from "./api";
+import { Loader } from "./loader";
 
 export interface Part<Row, Cursor> {
   rows: Row[];
@@ -28,7 +30,6 @@ export interface Page<Row> {
   isLoading: boolean;
   hasPrevious: boolean;
   hasNext: boolean;
-  error: unknown;
 }
 
 export class Pager<Row, Cursor> {
@@ -38,18 +39,19 @@ export class Pager<Row, Cursor> {
     isLoading: true,
     hasPrevious: false,
     hasNext: false,
-    error: undefined,
   });
   /** The starts of the pages up to the current one. */
   private readonly starts: Start<Cursor>[] = [{ cursor: undefined, skipped: 0, offset: 0 }];
   private following: Start<Cursor> | undefined;
-  /** Identifies the newest load. Older loads stop. */
-  private generation = 0;
+  /** The start of the page that `page` has. */
+  private shown: Start<Cursor> | undefined;
+  /** Knows whether the page is current, and loads it again after a failure. */
+  readonly loader = new Loader((stop) => this.read(stop));
 
   constructor(private readonly source: Source<Row, Cursor>) {}
 
   stop(): void {
-    this.generation += 1;
+    this.loader.stop();
   }
 
   async next(): Promise<void> {
@@ -67,21 +69,26 @@ export class Pager<Row, Cursor> {
   }
 
   /** Reads the current page. Its rows appear as they are found. */
-  async load(): Promise<void> {
-    const generation = ++this.generation;
-    let { cursor, skipped, offset } = this.starts.at(-1) as Start<Cursor>;
+  load(): Promise<void> {
+    return this.loader.restart();
+  }
+
+  private async read(stop: AbortSignal): Promise<true> {
+    const start = this.starts.at(-1) as Start<Cursor>;
+    let { cursor, skipped, offset } = start;
     const page = { rows: [] as Row[], offset, hasPrevious: this.starts.length > 1, hasNext: false };
     this.following = undefined;
     this.page.value = { ...this.page.peek(), isLoading: true, hasNext: false };
     for (let requests = 1; ; requests += 1) {
       const part = await this.source(cursor).catch((error: unknown) => ({ error }));
-      if (generation !== this.generation) {
-        return;
-      }
+      stop.throwIfAborted();
       if ("error" in part) {
-        this.page.value = { ...page, isLoading: false, error: part.error };
-        return;
+        // Old rows stay, as stale, only if they are those of this page.
+        const isKept = this.shown === start && !isRefusal(part.error);
+        this.page.value = { ...(isKept ? this.page.peek() : page), isLoading: false };
+        throw part.error;
       }
+      this.shown = start;
       const end = skipped + PAGE_ROWS - page.rows.length;
       page.rows = page.rows.concat(part.rows.slice(skipped, end));
       const hasRest = end < part.rows.length;
@@ -91,9 +98,9 @@ export class Pager<Row, Cursor> {
       if (!isLoading && hasNext) {
         this.following = { cursor, skipped, offset: offset + page.rows.length };
       }
-      this.page.value = { ...page, isLoading, hasNext: this.following !== undefined, error: undefined };
+      this.page.value = { ...page, isLoading, hasNext: this.following !== undefined };
       if (!isLoading) {
-        return;
+        return true;
       }
     }
   }

@@ -4,6 +4,7 @@ import { useEffect } from "preact/hooks";
 import { abbreviated, type Bytes, readableText } from "../bytes";
 import { user } from "../cluster";
 import { count, plural } from "../format";
+import type { Loaded } from "../loader";
 import {
   followedPrefixes,
   type Report,
@@ -14,7 +15,7 @@ import {
   type Turn,
 } from "../rollout";
 import { address, rest } from "../route";
-import { type Loaded, useLoaded } from "./loading";
+import { useLoaded } from "./loading";
 import { Command, PageHeader, Problem, Section, useShort } from "./parts";
 
 const POLL_MS = 2000;
@@ -36,8 +37,8 @@ const EVENTS: Record<Turn["state"], string> = {
 };
 
 /** Polls the reports while the page is open. */
-function useRollouts(): Loaded<Rollout[]> {
-  const state = useSignal<Loaded<Rollout[]>>({});
+function useRollouts(): Partial<Loaded<Rollout[]>> {
+  const state = useSignal<Partial<Loaded<Rollout[]>>>({});
   useEffect(() => {
     let isOpen = true;
     const poll = async () => {

@@ -3,7 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { count } from "../format";
 import type { Pager } from "../pager";
-import { Problem } from "./parts";
+import { refreshes, Staleness } from "./loading";
 
 export interface Column<Row> {
   title: string;
@@ -25,7 +25,8 @@ interface TableProps<Row, Cursor> {
 
 export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
   const { label, pager, columns, empty, isSelected, total } = props;
-  const { rows, offset, isLoading, hasPrevious, hasNext, error } = pager.page.value;
+  const { rows, offset, isLoading, hasPrevious, hasNext } = pager.page.value;
+  const loaded = pager.loader.state.value;
   const box = useRef<HTMLElement>(null);
   useEffect(() => box.current?.scrollTo({ top: 0 }), [pager, offset]);
   const nothing = hasNext
@@ -36,6 +37,7 @@ export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
   const range = `${count(offset + 1)}–${count(offset + rows.length)}${total ? ` of ${count(total)}` : ""}`;
   return (
     <div class="list">
+      <Staleness of={loaded} hasData={rows.length > 0} />
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus */}
       <section class="rows" ref={box} tabIndex={0} aria-label={label} aria-busy={isLoading}>
         {rows.length > 0 && (
@@ -62,11 +64,10 @@ export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
             </tbody>
           </table>
         )}
-        <Problem error={error} />
-        {rows.length === 0 && !error && <p class="empty">{isLoading ? "Searching…" : nothing}</p>}
+        {rows.length === 0 && !loaded.error && <p class="empty">{isLoading ? "Searching…" : nothing}</p>}
       </section>
       {(rows.length > 0 || hasPrevious || hasNext) && (
-        <div class="paging">
+        <div class="paging repeats">
           <span role="status">{isLoading ? "Loading…" : rows.length > 0 && range}</span>
           {(hasPrevious || hasNext || isLoading) && (
             <>
@@ -95,6 +96,8 @@ export function SearchForm({ label, search, children }: SearchProps) {
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
     search(String(new FormData(event.target as HTMLFormElement).get("search")));
+    // The same text is searched for again, too.
+    refreshes.value += 1;
   };
   return (
     <form class="search" onSubmit={submit}>
