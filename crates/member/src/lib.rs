@@ -66,6 +66,7 @@ pub use backups::Backups;
 pub use backups::continuous::{ContinuousError, StateCopy};
 pub use backups::export::SnapshotFile;
 pub use backups::export::{MESSAGES_BUCKET, STAMPS_BUCKET};
+pub use backups::records::has_stopped;
 pub use builder::{MemberBuilder, WorkerThread};
 pub use client::{Client, client_network};
 pub use cluster::Cluster;

@@ -63,6 +63,7 @@ impl Api {
             | Body::PublishMember(_)
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
+            | Body::RecordBackup(_)
             | Body::RateLimit(_)
             | Body::Logout(_)
             | Body::Alarm(_)
@@ -126,7 +127,9 @@ pub fn properties(command: &Body) -> CommandProperties {
             let changes_data = !quorate_dynamodb::Command::is_upkeep(command);
             CommandProperties { changes_data, ..plain }
         }
-        Body::Logout(_) | Body::SkipRevisions(_) => CommandProperties { level: V0_9, ..plain },
+        Body::Logout(_) | Body::SkipRevisions(_) | Body::RecordBackup(_) => {
+            CommandProperties { level: V0_9, ..plain }
+        }
         Body::Retention(it) if matches!(it.change, Some(Change::Summarize(_))) => {
             CommandProperties { level: V0_9, ..changing }
         }
@@ -167,7 +170,7 @@ pub(crate) fn required_access(command: &Body) -> Option<Access<'_>> {
         Body::Rollback(it) => Some(Access::Read(KeyRange::new(&it.key, &it.range_end))),
         // So are those for the keys of an import.
         Body::Import(_) | Body::LeaseGrant(_) | Body::Logout(_) => Some(Access::Any),
-        Body::Retention(_) | Body::Copy(_) => Some(Access::Root),
+        Body::Retention(_) | Body::Copy(_) | Body::RecordBackup(_) => Some(Access::Root),
         Body::LeaseRevoke(request) => Some(Access::Lease(request.id)),
         Body::Compact(_) | Body::HoldLevel(_) | Body::Alarm(_) | Body::Auth(_) | Body::RateLimit(_) => Some(Access::Root),
         Body::PublishMember(_)
@@ -219,6 +222,7 @@ pub(crate) fn cost<'c>(kv: &mut KvEstimate<'_, 'c>, command: &'c Body) -> u64 {
         | Body::LeaseGrant(_)
         | Body::LeaseRenew(_)
         | Body::RaiseLevel(_)
+        | Body::RecordBackup(_)
         | Body::RateLimit(_)
         | Body::Logout(_)
         | Body::HoldLevel(_)
@@ -278,6 +282,7 @@ pub(crate) fn execute(
         }
         Some(Body::RaiseLevel(raise)) => Ok(state.raise_level(raise, pending)),
         Some(Body::HoldLevel(hold)) => state.hold_level(hold, pending),
+        Some(Body::RecordBackup(request)) => Ok(state.record_backup(request, pending)),
         Some(Body::RateLimit(limit)) => state.set_rate_limit(limit, pending),
         Some(Body::Logout(token)) => state.log_out(&command.user, *token, pending),
         Some(Body::Alarm(request)) => Ok(state.change_alarm(request, pending)),

@@ -76,7 +76,8 @@ pub const LEVELS: &[(&str, &str)] = &[
     (
         "0.9.0",
         "rules without values keep no names of deleted keys; a logout ends a token on all members; terms are \
-         unique among copies, and members remember who led; a survivor skips revisions; messages of revisions",
+         unique among copies, and members remember who led; a survivor skips revisions; messages of revisions; \
+         the last success of each backup",
     ),
 ];
 

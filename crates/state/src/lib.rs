@@ -27,6 +27,7 @@
 //! | `lease`, `queue_calls` | leases and their keys; the calls that wait for a lock or in an election |
 //! | `compact`, `retention` | deletion of history; history that outlives it |
 //! | `models` | the data of the Redis, ZooKeeper and DynamoDB APIs, without revisions and history |
+//! | `backups` | when each backup has last succeeded |
 //! | `auth`, `logouts`, `rate_limits` | users, roles and permissions; their ended tokens; limits for their writes |
 //! | `cluster`, `alarm`, `level` | feature level and members; alarms; what each feature level introduced |
 //! | `copy` | a cluster that follows another one, and the switch to it |
@@ -42,6 +43,7 @@ use bytes::Bytes;
 mod alarm;
 mod apply;
 pub mod auth;
+mod backups;
 mod cluster;
 mod command;
 mod compact;

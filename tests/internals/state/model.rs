@@ -125,6 +125,7 @@ impl Model {
             Body::PublishMember(_)
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
+            | Body::RecordBackup(_)
             | Body::RateLimit(_)
             | Body::Logout(_)
             | Body::Rollback(_)

@@ -83,6 +83,12 @@ impl Write {
                     None => Write::Single(record),
                 }
             }
+            Body::RecordBackup(backup) if backup.valid_seconds == 0 => {
+                etcd("DismissBackup", &|record| {
+                    record.details.text("location", &backup.location);
+                })
+            }
+            Body::RecordBackup(_) => return None,
             Body::RateLimit(limit) => Write::Single(access::of_rate_limit(limit)),
             model_command!() => match client.note() {
                 Some(note) => Write::Single(note.record()),

@@ -2,9 +2,11 @@
 //!
 //! - `export`: snapshots in etcd's format.
 //! - `continuous`: the log and copies of the state, for continuous backups.
+//! - `records`: when each backup has last succeeded.
 
 pub(super) mod continuous;
 pub(super) mod export;
+pub(super) mod records;
 
 use std::sync::Arc;
 

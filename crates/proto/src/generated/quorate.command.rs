@@ -100,7 +100,7 @@ pub struct Command {
     pub message: ::prost::alloc::string::String,
     #[prost(
         oneof = "command::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36, 37"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 18, 19, 20, 30, 31, 32, 33, 34, 35, 36, 37, 38"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -168,6 +168,9 @@ pub mod command {
         /// From level 8 on.
         #[prost(message, tag = "37")]
         SkipRevisions(super::SkipRevisions),
+        /// From level 8 on.
+        #[prost(message, tag = "38")]
+        RecordBackup(super::super::operate::RecordBackupRequest),
     }
 }
 /// Restores the keys of a range to what they were at an earlier revision. See crates/state/src/kv/rollback.rs.
@@ -543,6 +546,20 @@ pub struct Cluster {
     /// From level 8 on: the length of the prefix of `removed` that was removed by force or before level 8.
     #[prost(uint32, tag = "13")]
     pub settled_removals: u32,
+    /// From level 8 on: the most recent one last.
+    #[prost(message, repeated, tag = "14")]
+    pub backups: ::prost::alloc::vec::Vec<BackupRecord>,
+}
+/// The last success of the uploader of a backup. See crates/state/src/backups.rs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRecord {
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// The time of day of the entry, in milliseconds of Unix time.
+    #[prost(uint64, tag = "2")]
+    pub time_unix_ms: u64,
+    #[prost(uint32, tag = "3")]
+    pub valid_seconds: u32,
 }
 /// Identifies a token of a user.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

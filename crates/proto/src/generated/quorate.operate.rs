@@ -398,6 +398,53 @@ pub struct FlagsResponse {
     pub flags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoticesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoticesResponse {
+    /// The name of the member that responds.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The most serious ones first.
+    #[prost(message, repeated, tag = "2")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Something that a member has seen, and what to do about it. Members that see the same use the same text.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notice {
+    /// A fixed name for programs, such as `certificate_expires`. It is the label `kind` of the metric `quorate_notices`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// Whether some clients are not served, or data is in danger now. Otherwise, it is a warning.
+    #[prost(bool, tag = "2")]
+    pub is_critical: bool,
+    /// Whether `endpoint health` counts the member as unhealthy because of it.
+    #[prost(bool, tag = "3")]
+    pub fails_health_check: bool,
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+    /// The next step, as sentences.
+    #[prost(string, tag = "5")]
+    pub remedy: ::prost::alloc::string::String,
+    /// The command that the remedy ends with, if any. Words in capitals are placeholders.
+    #[prost(string, tag = "6")]
+    pub command: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordBackupRequest {
+    /// The directory or bucket, in at most 512 bytes. Empty to forget all backups that have stopped.
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    /// Members report the backup as stopped if this time passes without another record. 0 forgets the backup, and fails
+    /// with NOT_FOUND if there is none.
+    #[prost(uint32, tag = "2")]
+    pub valid_seconds: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordBackupResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::etcdserverpb::ResponseHeader>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutlookRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OutlookResponse {
@@ -981,7 +1028,7 @@ pub mod operate_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Quorate's own calls for operators; etcd responds to them with UNIMPLEMENTED. While authentication is enabled, all
-    /// but Features, Outlook and CallTables require the role `root`.
+    /// but Features, Notices, Outlook and CallTables require the role `root`.
     #[derive(Debug, Clone)]
     pub struct OperateClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1074,6 +1121,32 @@ pub mod operate_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("quorate.operate.Operate", "Features"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// What this member has seen that needs an operator. Needs neither a login nor a majority, and a waiting member responds,
+        /// too. Only `root` gets the names of clients.
+        pub async fn notices(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NoticesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NoticesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/Notices",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "Notices"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Adds a member that replaces another one. The old member is removed in the step in which the new one becomes a
@@ -1372,6 +1445,31 @@ pub mod operate_client {
                 .insert(GrpcMethod::new("quorate.operate.Operate", "ReadState"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Records that a backup is current, or forgets it. Makes no revision. Fails with FAILED_PRECONDITION during an upgrade.
+        pub async fn record_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.operate.Operate/RecordBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.operate.Operate", "RecordBackup"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Tells whether the cluster is a copy of another one, and what a copy of this cluster would lack. Needs a majority.
         pub async fn copy_status(
             &mut self,
@@ -1447,6 +1545,12 @@ pub mod operate_server {
             tonic::Response<super::FeaturesResponse>,
             tonic::Status,
         >;
+        /// What this member has seen that needs an operator. Needs neither a login nor a majority, and a waiting member responds,
+        /// too. Only `root` gets the names of clients.
+        async fn notices(
+            &self,
+            request: tonic::Request<super::NoticesRequest>,
+        ) -> std::result::Result<tonic::Response<super::NoticesResponse>, tonic::Status>;
         /// Adds a member that replaces another one. The old member is removed in the step in which the new one becomes a
         /// voter, so the cluster always tolerates as many failures as before.
         async fn replace(
@@ -1539,6 +1643,14 @@ pub mod operate_server {
             &self,
             request: tonic::Request<super::ReadStateRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStateStream>, tonic::Status>;
+        /// Records that a backup is current, or forgets it. Makes no revision. Fails with FAILED_PRECONDITION during an upgrade.
+        async fn record_backup(
+            &self,
+            request: tonic::Request<super::RecordBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordBackupResponse>,
+            tonic::Status,
+        >;
         /// Tells whether the cluster is a copy of another one, and what a copy of this cluster would lack. Needs a majority.
         async fn copy_status(
             &self,
@@ -1558,7 +1670,7 @@ pub mod operate_server {
         >;
     }
     /// Quorate's own calls for operators; etcd responds to them with UNIMPLEMENTED. While authentication is enabled, all
-    /// but Features, Outlook and CallTables require the role `root`.
+    /// but Features, Notices, Outlook and CallTables require the role `root`.
     #[derive(Debug)]
     pub struct OperateServer<T> {
         inner: Arc<T>,
@@ -1663,6 +1775,49 @@ pub mod operate_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FeaturesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/Notices" => {
+                    #[allow(non_camel_case_types)]
+                    struct NoticesSvc<T: Operate>(pub Arc<T>);
+                    impl<T: Operate> tonic::server::UnaryService<super::NoticesRequest>
+                    for NoticesSvc<T> {
+                        type Response = super::NoticesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NoticesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::notices(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = NoticesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -2207,6 +2362,51 @@ pub mod operate_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.operate.Operate/RecordBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordBackupSvc<T: Operate>(pub Arc<T>);
+                    impl<
+                        T: Operate,
+                    > tonic::server::UnaryService<super::RecordBackupRequest>
+                    for RecordBackupSvc<T> {
+                        type Response = super::RecordBackupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operate>::record_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -681,6 +681,27 @@ static QUORATE_OPERATE_FLAGSRESPONSE: Message = Message { name: "quorate.operate
     Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
     Field { number: 2, name: "flags", json_name: "flags", kind: Kind::String, is_repeated: true, oneof: "" },
 ] };
+static QUORATE_OPERATE_NOTICESREQUEST: Message = Message { name: "quorate.operate.NoticesRequest", fields: &[
+] };
+static QUORATE_OPERATE_NOTICESRESPONSE: Message = Message { name: "quorate.operate.NoticesResponse", fields: &[
+    Field { number: 1, name: "name", json_name: "name", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "notices", json_name: "notices", kind: Kind::Message(&QUORATE_OPERATE_NOTICE), is_repeated: true, oneof: "" },
+] };
+static QUORATE_OPERATE_NOTICE: Message = Message { name: "quorate.operate.Notice", fields: &[
+    Field { number: 1, name: "kind", json_name: "kind", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "is_critical", json_name: "isCritical", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 3, name: "fails_health_check", json_name: "failsHealthCheck", kind: Kind::Bool, is_repeated: false, oneof: "" },
+    Field { number: 4, name: "text", json_name: "text", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 6, name: "command", json_name: "command", kind: Kind::String, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_RECORDBACKUPREQUEST: Message = Message { name: "quorate.operate.RecordBackupRequest", fields: &[
+    Field { number: 1, name: "location", json_name: "location", kind: Kind::String, is_repeated: false, oneof: "" },
+    Field { number: 2, name: "valid_seconds", json_name: "validSeconds", kind: Kind::Uint32, is_repeated: false, oneof: "" },
+] };
+static QUORATE_OPERATE_RECORDBACKUPRESPONSE: Message = Message { name: "quorate.operate.RecordBackupResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: "" },
+] };
 static QUORATE_OPERATE_OUTLOOKREQUEST: Message = Message { name: "quorate.operate.OutlookRequest", fields: &[
 ] };
 static QUORATE_OPERATE_OUTLOOKRESPONSE: Message = Message { name: "quorate.operate.OutlookResponse", fields: &[
@@ -993,11 +1014,13 @@ impl Described for crate::quorate::operate::ListAccessKeysRequest { const TABLE:
 impl Described for crate::quorate::operate::ListChangesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTCHANGESREQUEST); }
 impl Described for crate::quorate::operate::ListRateLimitsRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRATELIMITSREQUEST); }
 impl Described for crate::quorate::operate::ListRetentionRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_LISTRETENTIONREQUEST); }
+impl Described for crate::quorate::operate::NoticesRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_NOTICESREQUEST); }
 impl Described for crate::quorate::operate::OutlookRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_OUTLOOKREQUEST); }
 impl Described for crate::quorate::operate::PurgeRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_PURGEREQUEST); }
 impl Described for crate::quorate::operate::RangeAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RANGEATREQUEST); }
 impl Described for crate::quorate::operate::ReadLogRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READLOGREQUEST); }
 impl Described for crate::quorate::operate::ReadStateRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_READSTATEREQUEST); }
+impl Described for crate::quorate::operate::RecordBackupRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RECORDBACKUPREQUEST); }
 impl Described for crate::quorate::operate::ReplaceRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REPLACEREQUEST); }
 impl Described for crate::quorate::operate::RetentionRule { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_RETENTIONRULE); }
 impl Described for crate::quorate::operate::RevisionAtRequest { const TABLE: Option<&'static Message> = Some(&QUORATE_OPERATE_REVISIONATREQUEST); }

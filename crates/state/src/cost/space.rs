@@ -82,6 +82,7 @@ impl Space {
             | Body::PublishMember(_)
             | Body::RaiseLevel(_)
             | Body::HoldLevel(_)
+            | Body::RecordBackup(_)
             | Body::RateLimit(_)
             | Body::Logout(_)
             | Body::Alarm(_)

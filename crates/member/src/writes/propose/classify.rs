@@ -105,6 +105,7 @@ fn lane_of_body(command: &Body, hooks: &Hooks) -> Lane {
         | Body::PublishMember(_)
         | Body::RaiseLevel(_)
         | Body::HoldLevel(_)
+        | Body::RecordBackup(_)
         | Body::RateLimit(_)
         | Body::Logout(_)
         | Body::Alarm(_)
