@@ -15,6 +15,7 @@
 //! | [`bootstrap`] | `src/bootstrap` | start of a member: discovery, restored backups, takeover from etcd |
 //! | [`api`] | `src/api` | etcd's API and the pages: decode, validate, call the member, encode |
 //! | [`api::grpc`] | `crates/grpc` | gRPC framing |
+//! | `notices` | `src/notices` | the diagnosis that tools show: what needs an operator, and the next step |
 //! | [`member`] | `crates/member` | what every front end uses: write, read, watch, leases, authentication |
 //! | [`raft`] | `crates/raft` | consensus: openraft with our log, network, state machine and snapshots |
 //! | [`state`] | `crates/state` | the deterministic core, which computes the effect of a log entry |
@@ -93,6 +94,7 @@ pub mod api;
 pub mod bootstrap;
 mod demo;
 pub mod net;
+mod notices;
 pub mod program;
 pub mod server;
 

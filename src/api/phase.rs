@@ -42,13 +42,7 @@ impl Restriction {
     /// The restriction of a member that has had no leader since its restart, because of `outage`.
     pub(crate) fn without_leader(outage: &Outage, knows_permissions: bool) -> Restriction {
         const STATE: &str = "this member has had no leader since it started";
-        let advice = if outage.lacks_majority() {
-            "start the other members, or repair the network. If they run, their logs may say why they refuse this one. \
-             If their disks are lost, see \"Survive a lost majority\" in docs/operations.md"
-                .to_owned()
-        } else {
-            format!("{outage}. See \"There is no leader\" in docs/troubleshooting.md")
-        };
+        let advice = format!("{outage}. See \"There is no leader\" in docs/troubleshooting.md");
         if knows_permissions {
             return Restriction::NoLeader(format!("{STATE}: {advice}").into());
         }

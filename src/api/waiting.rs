@@ -16,16 +16,19 @@ use quorate_base::config::{ClusterState, Config, Url};
 use quorate_base::data_dir::names::{PREPARED_RESTORE, UNFINISHED_RESTORE};
 use quorate_base::data_dir::{self, Contents};
 use quorate_base::identity::Identity;
+use quorate_base::metrics::Metrics;
 use quorate_grpc::{self as grpc, Body, Call, Code, CommonName, PREFIX_BYTES, Status};
 use quorate_member::Error;
 use quorate_proto::etcdserverpb::Member;
 use quorate_proto::quorate::operate::{
-    DescribeResponse, InitRequest, InitResponse, IntroduceRequest, IntroduceResponse, WaitingMember,
+    DescribeResponse, InitRequest, InitResponse, IntroduceRequest, IntroduceResponse,
+    NoticesResponse, WaitingMember,
 };
 use quorate_raft::Waiting;
 use quorate_tasks::clock;
 
 use super::http as plain;
+use crate::notices;
 
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
@@ -45,13 +48,20 @@ pub(crate) struct WaitingApi {
     only_joins: bool,
     /// Whether clients are identified by their certificates.
     needs_root: bool,
+    name: String,
+    metrics: Arc<Metrics>,
     /// See [`WaitingApi::set_forming`].
     is_forming: AtomicBool,
 }
 
 impl WaitingApi {
     /// The API of the member with `config`, which reports to `waiting`.
-    pub(crate) fn new(config: &Config, identity: Identity, waiting: Arc<Waiting>) -> WaitingApi {
+    pub(crate) fn new(
+        config: &Config,
+        identity: Identity,
+        waiting: Arc<Waiting>,
+        metrics: Arc<Metrics>,
+    ) -> WaitingApi {
         let listed = config.initial_cluster.members(&config.initial_cluster_token);
         let members = listed.into_iter().map(|member| Member {
             id: member.id.0,
@@ -69,6 +79,8 @@ impl WaitingApi {
             only_joins: config.initial_cluster_state == ClusterState::Existing,
             needs_root: config.listen_client_urls.iter().any(Url::is_secure)
                 && config.tls.clients.client_cert_auth,
+            name: config.name.clone(),
+            metrics,
             is_forming: AtomicBool::new(false),
         }
     }
@@ -100,12 +112,13 @@ impl WaitingApi {
                 self.authorize(user.as_ref(), call.is_from_page)?;
                 receive(body).await
             };
-            match head.uri.path().strip_prefix("/quorate.operate.Membership/") {
-                Some("Describe") => {
+            match head.uri.path().strip_prefix("/quorate.operate.") {
+                Some("Operate/Notices") => Ok(grpc::encode(&self.notices(user.as_ref()))),
+                Some("Membership/Describe") => {
                     Ok(grpc::encode(&DescribeResponse { waiting: Some(self.describe()) }))
                 }
-                Some("Init") => self.init(grpc::decode(message.await?)?).await,
-                Some("Introduce") => self.introduce(grpc::decode(message.await?)?),
+                Some("Membership/Init") => self.init(grpc::decode(message.await?)?).await,
+                Some("Membership/Introduce") => self.introduce(grpc::decode(message.await?)?),
                 _ => Err(Status::new(
                     Code::Unavailable,
                     format!("{}: {}", Error::NoLeader, self.reason()),
@@ -128,6 +141,16 @@ impl WaitingApi {
             return Ok(());
         };
         Err(Status::new(Code::PermissionDenied, refusal))
+    }
+
+    /// The reason for the wait, however short that has been, and what else the member has seen.
+    fn notices(&self, user: Option<&CommonName>) -> NoticesResponse {
+        let is_root = user.is_some_and(|CommonName(name)| &**name == "root");
+        let waiting = notices::waiting(&self.reason());
+        let mut findings = self.metrics.notices.findings();
+        findings.retain(|finding| finding.kind != waiting.kind);
+        let notices = std::iter::once(&waiting).chain(&findings).map(|it| it.to_notice(is_root));
+        NoticesResponse { name: self.name.clone(), notices: notices.collect() }
     }
 
     fn describe(&self) -> WaitingMember {

@@ -53,6 +53,8 @@ pub(crate) struct ListenerPolicy {
     pub(crate) verify_client_san: bool,
     /// Whether the certificate's common name is the name of the client's user.
     pub(crate) has_user_names: bool,
+    /// Whether the port is for clients, whose certificates the member watches. Other members watch their own.
+    pub(crate) is_for_clients: bool,
     /// The log message for a failed handshake.
     pub(crate) rejection_message: &'static str,
     /// Bounds the handshakes in progress. Clients and peers have separate limits, so that clients cannot lock out
@@ -115,7 +117,7 @@ async fn accept_all(mut pending: mpsc::UnboundedReceiver<PendingHandshake>, metr
         let rejections = Arc::clone(&rejections);
         tasks::spawn("handshake", async move {
             let PendingHandshake { stream, from, policy, on_accept } = handshake;
-            match accept(stream, from, &policy, permit).await {
+            match accept(stream, from, &policy, permit, &metrics).await {
                 Ok((arrival, user)) => on_accept(arrival, user),
                 Err(error) => {
                     metrics.certificates.add_handshake_failure();
@@ -163,6 +165,7 @@ async fn accept(
     from: SocketAddr,
     policy: &ListenerPolicy,
     mut permit: OwnedSemaphorePermit,
+    metrics: &Metrics,
 ) -> io::Result<(DetachedSocket, Option<CommonName>)> {
     let stream = TcpStream::from_std(stream)?;
     if policy.allows_plaintext {
@@ -185,11 +188,12 @@ async fn accept(
     let (established, holder) = handshake.await.map_err(late)??;
     // Release the permit: from here on, an idle client costs only a file descriptor.
     drop(permit);
+    let holder = holder.filter(|_| policy.is_for_clients);
+    let name = holder.map(|holder| metrics.certificates.add_client(&holder));
     let begun = established.wait_for_preface(policy.preface);
     let begun = silent::wait(tokio::time::timeout(limits::HTTP_IDLE_TIMEOUT, begun)).await;
     let Some(Ok(begun)) = begun else { return Err(io::ErrorKind::UnexpectedEof.into()) };
-    let name = holder.filter(|_| policy.has_user_names).map(|holder| holder.common_name);
-    let user = name.filter(|name| !name.is_empty()).map(|name| CommonName(name.into()));
+    let user = name.filter(|name| policy.has_user_names && !name.is_empty()).map(CommonName);
     Ok((begun?, user))
 }
 
@@ -265,6 +269,7 @@ mod tests {
             allows_plaintext: false,
             verify_client_san: false,
             has_user_names: false,
+            is_for_clients: true,
             rejection_message: "rejected",
             handshakes: Arc::new(Semaphore::new(1)),
         };

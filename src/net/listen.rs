@@ -185,6 +185,7 @@ impl Listeners {
             allows_plaintext: false,
             verify_client_san: false,
             has_user_names: config.tls.clients.client_cert_auth,
+            is_for_clients: true,
             rejection_message: "rejected connection on client endpoint",
             handshakes: Arc::new(Semaphore::new(TLS_HANDSHAKES_MAX)),
         });
@@ -197,6 +198,7 @@ impl Listeners {
             allows_plaintext: false,
             verify_client_san: config.tls.peers.verify_client_san,
             has_user_names: false,
+            is_for_clients: false,
             rejection_message: "rejected connection on peer endpoint",
             handshakes: Arc::new(Semaphore::new(TLS_HANDSHAKES_MAX)),
         });

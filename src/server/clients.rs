@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
+use quorate_base::notices::{Board, Finding, Source};
 use quorate_member::Member;
 use quorate_proto::quorate::command::Command;
 use quorate_proto::quorate::command::command::Body;
@@ -22,6 +24,7 @@ use crate::api::phase::{Phase, Restriction};
 use crate::net::accept::Dispatcher;
 use crate::net::listen::{Listener, Protocol};
 use crate::net::waiting::WaitingPorts;
+use crate::notices;
 
 /// Clients wait at least this long for a starting member, even if the election timeout is short.
 const START_TIME: Duration = Duration::from_secs(2);
@@ -75,8 +78,7 @@ impl<'a> ClientPorts<'a> {
         self.other_apis.iter().for_each(JoinHandle::abort);
         self.accept(|protocol| protocol.other_clients().is_none());
         tracing::error!("{advice}");
-        notify::status(&advice);
-        std::future::pending().await
+        match notify::show_notices(self.board()).await {}
     }
 
     async fn serve_data(&mut self, published: oneshot::Receiver<()>) -> ExitReason {
@@ -101,14 +103,17 @@ impl<'a> ClientPorts<'a> {
         self.phase.send_replace(Phase::Ready);
         tracing::info!("ready to serve client requests");
         self.accept(|_| true);
-        let report = async {
-            notify::report(self.member.node()).await;
-            std::future::pending().await
-        };
+        self.board().post(Source::Restriction, Vec::new());
+        let report =
+            join(notify::report_ready(self.member.node()), notify::show_notices(self.board()));
         tokio::select! {
-            reason = report => reason,
+            ((), never) = report => match never {},
             reason = self.until_kept_out() => reason,
         }
+    }
+
+    fn board(&self) -> &'a Board {
+        &self.member.node().peers().metrics().notices
     }
 
     /// Starts to accept connections on the ports whose protocol `is_served`.
@@ -136,6 +141,7 @@ impl<'a> ClientPorts<'a> {
             let phase = self.restriction().await.map_or(Phase::Starting, Phase::Restricted);
             if phase != *self.phase.borrow() {
                 self.phase.send_replace(phase.clone());
+                self.board().post(Source::Restriction, notice_of(&phase).into_iter().collect());
                 if let Phase::Restricted(restriction) = phase {
                     self.accept(|protocol| protocol.other_clients().is_none());
                     let revision = self.member.reads.revision();
@@ -186,6 +192,16 @@ impl<'a> ClientPorts<'a> {
             sleep(PHASE_POLL).await;
         }
         restart_kept_out()
+    }
+}
+
+/// The notice about a member in `phase`, unless that about its leader or its health says as much.
+fn notice_of(phase: &Phase) -> Option<Finding> {
+    match phase {
+        Phase::Restricted(
+            Restriction::KeptOut(reason) | Restriction::UnknownPermissions(reason),
+        ) => Some(notices::restricted(reason)),
+        _ => None,
     }
 }
 

@@ -58,6 +58,7 @@ use crate::net::listen::{self, ListenError, Listener, Protocol};
 use crate::net::peers::{self, MemberCell};
 use crate::net::starting;
 use crate::net::waiting::WaitingPorts;
+use crate::notices::Observer;
 
 mod auth;
 mod clients;
@@ -212,7 +213,10 @@ impl Server {
             &config,
             membership.identity,
             Arc::clone(&membership.waiting),
+            Arc::clone(&metrics),
         ));
+        let cell = MemberCell::default();
+        Observer::spawn(&config, &metrics, &api.waiting, &cell);
         let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref(), &api.waiting);
         let waiting_ports = WaitingPorts::serve(&listeners, tls_acceptor.clone(), Arc::clone(&api));
         let waiting_ports = waiting_ports.map_err(ServerError::Runtime)?;
@@ -227,7 +231,6 @@ impl Server {
             DiskFiles { config: &config, data_dir, data_import, metrics: Arc::clone(&metrics) };
         let boot =
             Boot { listed, ..boot(files, membership, connector, workers, Arc::new(on_fatal))? };
-        let cell = MemberCell::default();
         let peer_ports = std::mem::take(&mut listeners.peers);
         let serve =
             peers::server(peer_ports, tls_acceptor.clone(), tls.member_hosts, Arc::clone(&cell));

@@ -1,4 +1,4 @@
-//! Notifies systemd that the member is ready (`Type=notify`), what it waits for until then, and of its health.
+//! Notifies systemd that the member is ready (`Type=notify`), what it waits for until then, and of its notices.
 //!
 //! systemd passes the path of a datagram socket in `NOTIFY_SOCKET`. Without that variable, nothing is sent.
 
@@ -10,7 +10,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use quorate_base::notices::{Board, Finding, Sentences};
 use quorate_raft::{Node, Problem, Waiting};
+
+use crate::notices;
 
 /// A shorter wait is part of an ordinary start, and is not reported.
 const WAIT_MIN: Duration = Duration::from_secs(2);
@@ -57,27 +60,27 @@ pub(super) async fn report_wait(waiting: &Waiting, waits_for_operator: bool) -> 
     }
 }
 
-/// Reports that the member serves clients, and from then on its health.
-pub(super) async fn report(node: &Node) {
-    let mut changes = node.health.watch();
-    let mut is_ready = false;
+/// Reports that the member serves clients. A rollout must not move on from a damaged member, so that one stays starting.
+pub(super) async fn report_ready(node: &Node) {
+    let is_fit = |_| !node.health.status().has(Problem::Damaged) || node.members().len() == 1;
+    node.health.wait_for(is_fit).await;
+    notify("READY=1");
+}
+
+/// Keeps the status equal to the notices on `board`. All users of the machine can read it.
+pub(super) async fn show_notices(board: &Board) -> Infallible {
+    // The first status is sent even if it is empty, because it replaces that of the start.
     let mut shown = None;
-    loop {
-        let health = node.health.status();
-        // A rollout must not move on from a damaged member.
-        if !is_ready && (!health.has(Problem::Damaged) || node.members().len() == 1) {
-            is_ready = true;
-            notify("READY=1");
+    while env::var_os("NOTIFY_SOCKET").is_some() {
+        let describe = |finding: &Finding| Sentences(&finding.to_notice(false)).to_string();
+        let text = Vec::from_iter(board.findings().iter().map(describe)).join(" | ");
+        if shown.as_ref() != Some(&text) {
+            status(&text);
+            shown = Some(text);
         }
-        // The first status is sent even if it is empty, because it replaces that of the start.
-        let problem = health.problem();
-        if shown.replace(problem) != Some(problem) {
-            status(&problem.map(|problem| problem.to_string()).unwrap_or_default());
-        }
-        if changes.changed().await.is_err() {
-            return;
-        }
+        tokio::time::sleep(notices::TICK / 2).await;
     }
+    std::future::pending().await
 }
 
 fn notify(message: &str) {

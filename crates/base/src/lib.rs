@@ -9,6 +9,7 @@
 //! | [`logging`] | the format and the outputs of the log |
 //! | [`memory`] | the account of the memory that clients use |
 //! | [`metrics`] | metrics, with etcd's names |
+//! | [`notices`] | what a member has seen that needs an operator |
 //! | [`release`] | the versions that are reported to clients |
 //! | [`shutdown`] | notifying connections that do not use HTTP when the member stops |
 //! | [`tls`] | certificates, their reloading, and TLS sockets |
@@ -20,6 +21,7 @@ pub mod limits;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
+pub mod notices;
 pub mod release;
 pub mod shutdown;
 pub mod tls;

@@ -88,7 +88,7 @@ pub use membership::join::{
     FoundCluster, MemberNotAdded, find_added, find_cluster, find_members, request_peer_urls,
 };
 pub use membership::listed::{ListedUrls, MemberRecords, UrlsByName};
-pub use membership::majority::{Electorate, Outage};
+pub use membership::majority::{Electorate, Outage, Peer};
 pub use membership::restore::is_superseded;
 pub use membership::self_repair::SelfRepair;
 pub use membership::survivor::AloneIntent;

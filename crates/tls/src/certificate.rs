@@ -31,6 +31,8 @@ pub struct CertificateInfo {
     pub addresses: Vec<IpAddr>,
     /// The serial number, without leading zeros.
     pub serial: Vec<u8>,
+    /// The beginning of its validity in seconds since the Unix epoch.
+    pub not_before: i64,
     /// The expiry time in seconds since the Unix epoch.
     pub not_after: i64,
 }
@@ -55,12 +57,14 @@ impl CertificateInfo {
                 _ => {}
             }
         }
+        let start = body.validity().not_before.to_unix_duration().as_secs();
         let end = body.validity().not_after.to_unix_duration().as_secs();
         Some(CertificateInfo {
             common_name,
             dns_names,
             addresses,
             serial: number(body.serial_number().as_bytes()),
+            not_before: start.try_into().ok()?,
             not_after: end.try_into().ok()?,
         })
     }

@@ -236,6 +236,7 @@ impl Api {
             _ if method == Method::ContinueAlone => {
                 Box::pin(self.continue_alone(call, message)).await?
             }
+            _ if method == Method::Notices => Box::pin(self.notices(call, message)).await?,
             None => self.handle_unary(method, message, memory).await?,
             Some(write) => Box::pin(self.handle_with(write, method, message, memory)).await?,
         };

@@ -13,6 +13,7 @@ use quorate_zookeeper_server::service::ZooKeeperService;
 
 /// All metrics in Prometheus's text format. See [`Gauges::names_users`].
 pub(super) fn render(member: &Arc<Member>, metrics: &Metrics, names_users: bool) -> String {
+    crate::notices::current(member, metrics);
     let mut text = metrics.render(&Gauges { names_users, ..read(member, metrics) });
     text += &cluster_info(member);
     RedisService::of(member).render_metrics(&mut text);
@@ -37,7 +38,7 @@ fn cluster_info(member: &Member) -> String {
 }
 
 /// The members whose data differs now. Also renews the time of the last disagreement in `metrics`.
-pub(super) fn disagreement(member: &Member, metrics: &Metrics) -> Option<Disagreement> {
+pub(crate) fn disagreement(member: &Member, metrics: &Metrics) -> Option<Disagreement> {
     let found = member.node().health.disagreement()?;
     let names = member.cluster.members().into_iter().map(|member| (member.id, member.name));
     let found =

@@ -14,6 +14,7 @@ mod gauges;
 mod histogram;
 mod memory;
 mod method;
+mod notices;
 mod peer;
 mod process;
 mod text;
@@ -32,7 +33,7 @@ use prometheus::{Encoder, Histogram, HistogramOpts, Registry, TextEncoder};
 pub use self::audit::AuditCounts;
 use self::calls::Calls;
 pub use self::calls::MethodNumber;
-use self::certificates::Certificates;
+pub use self::certificates::{Certificates, ClientCertificate, Validity};
 pub use self::disagreement::{Disagreement, LastDisagreement};
 pub use self::gauges::{Distribution, Gauges};
 pub use self::histogram::{AtomicHistogram, HistogramSnapshot, doubling};
@@ -82,6 +83,8 @@ pub struct Metrics {
     wal_fsync: Histogram,
     backend_commit: Histogram,
     peers: PeerFamilies,
+    /// What the member has seen that needs an operator.
+    pub notices: crate::notices::Board,
     /// TLS certificates.
     pub certificates: Certificates,
     /// How often this member, as the leader, has removed retained history before the end of its period.
@@ -181,6 +184,7 @@ impl Metrics {
             timeline: Timeline::default(),
             backend_commit,
             registry,
+            notices: crate::notices::Board::default(),
             certificates: Certificates::default(),
             retention_evictions: AtomicU64::new(0),
             last_disagreement: LastDisagreement::default(),
@@ -271,6 +275,7 @@ impl Metrics {
         gauges::render(gauges, &mut text);
         self.render_counters(&mut text);
         self.render_own(&mut text);
+        notices::render(&self.notices, &mut text);
         self.certificates.render(&mut text);
         self.last_disagreement.render(&mut text);
         self.audit.render(&mut text);

@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::config::KeyPair;
+use crate::metrics::Validity;
 
 /// The reason why TLS cannot be set up, or why new files are not used.
 #[derive(Debug, thiserror::Error)]
@@ -110,8 +111,8 @@ pub(super) type FileVersions = Vec<(PathBuf, Option<FileVersion>)>;
 #[derive(Debug, Default)]
 pub(super) struct Files {
     read: FileVersions,
-    /// For each flag that names a certificate file, the earliest expiry time of the certificates in that file.
-    pub(super) expiries: Vec<(&'static str, i64)>,
+    /// For each flag that names a certificate file, its path and the certificate in it that expires first.
+    pub(super) expiries: Vec<(&'static str, PathBuf, Validity)>,
 }
 
 impl Files {
@@ -143,10 +144,11 @@ impl Files {
         let found = found.ok().filter(|all| !all.is_empty());
         let nothing = || TlsError::Content { path: path.to_owned(), what: "certificate in PEM" };
         let found = found.ok_or_else(nothing)?;
-        let expiries = found
-            .iter()
-            .filter_map(|one| CertificateInfo::read(one).map(|holder| holder.not_after));
-        self.expiries.extend(expiries.min().map(|end| (flag, end)));
+        let holders = found.iter().filter_map(|one| CertificateInfo::read(one));
+        let first = holders.min_by_key(|holder| holder.not_after);
+        // The system's list is not the operator's to renew, and often has expired certificates.
+        let first = first.filter(|_| path != system_list());
+        self.expiries.extend(first.map(|first| (flag, path.to_owned(), Validity::of(&first))));
         Ok(found)
     }
 

@@ -64,8 +64,8 @@ impl<T> Reloadable<T> {
     }
 
     fn use_files(&self, files: Files) {
-        for (flag, end) in &files.expiries {
-            self.metrics.certificates.set_expiry(flag, *end);
+        for (flag, path, validity) in &files.expiries {
+            self.metrics.certificates.set_file(flag, path, *validity);
         }
         *self.files.lock() = files;
     }

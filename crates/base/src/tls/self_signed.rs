@@ -41,7 +41,7 @@ fn is_valid(pair: &KeyPair) -> bool {
     let mut files = Files::default();
     let Ok((certificates, key)) = files.pair("", pair) else { return false };
     let now = i64::try_from(clock::unix_ms() / 1000).unwrap_or(i64::MAX);
-    let is_current = files.expiries.iter().all(|(_, end)| *end > now);
+    let is_current = files.expiries.iter().all(|(_, _, validity)| validity.end > now);
     is_current && quorate_tls::certified(certificates, key).is_ok()
 }
 

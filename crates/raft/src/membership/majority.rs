@@ -1,46 +1,63 @@
-//! Logs the loss and the recovery of the majority. A member logs a further line only if the cause changes.
+//! What this member has seen of the others: whom it does not reach, and why it has no leader.
+//!
+//! It says nothing about the cluster as a whole, because the members that it does not reach may have a majority.
 
 use std::fmt;
-use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::Membership;
 use crate::peers::Traffic;
+use crate::replica::member_list::list_members;
+use crate::types::MemberNode;
 
-/// An election usually completes within this many election timeouts. A longer time without a leader means that
-/// something is wrong.
-const ELECTION_TIMEOUTS: u32 = 2;
+/// A member of the current membership.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    /// Its id.
+    pub id: u64,
+    /// Its entry in the membership, with the name that it has published.
+    pub node: MemberNode,
+    /// Whether its vote counts.
+    pub is_voter: bool,
+    /// Whether it has ever published its client URLs.
+    pub has_started: bool,
+    /// The error with which this member's calls to it fail.
+    pub failure: Option<String>,
+}
+
+impl Peer {
+    /// Its name, or its peer URLs until it has one.
+    pub fn name(&self) -> String {
+        match self.node.name.as_str() {
+            "" => self.node.peer_urls.join(","),
+            name => name.to_owned(),
+        }
+    }
+}
 
 impl Membership {
-    /// Logs whenever the majority is lost or recovered. Runs until the node stops.
-    pub(crate) async fn report_majority(self: Arc<Self>) {
-        let mut has_leader = self.view.watch_has_leader();
-        // A new cluster has no majority to lose. But a member that must catch up knows that there was a leader.
-        let mut had_leader = self.elections.lacks_min_log_id();
-        loop {
-            let election_time_max = self.engine.election_timeout() * ELECTION_TIMEOUTS;
-            let mut reported = None;
-            while tokio::time::timeout(election_time_max, has_leader.wait_for(|it| *it))
-                .await
-                .is_err()
-            {
-                let outage = self.outage().await;
-                let is_news = had_leader || matches!(outage, Outage::Unreached { .. });
-                let outage = outage.to_string();
-                if is_news && !self.view.has_leader() && reported.as_ref() != Some(&outage) {
-                    tracing::warn!("{outage}");
-                    reported = Some(outage);
-                }
+    /// All members, including this one, ordered by name.
+    pub fn peers(&self) -> Vec<Peer> {
+        let state = &self.engine.replica.state;
+        let published = state.summarize(|known| known.members.clone(), list_members);
+        let membership = self.engine.membership();
+        let failure = |id, traffic| self.engine.peers.link(id, traffic).ok()?.failure();
+        let describe = |(&id, node): (&u64, &MemberNode)| {
+            let published = published.iter().find(|member| member.id == id);
+            let name = published.map_or(&node.name, |member| &member.name).clone();
+            let mut links = Traffic::ALL.into_iter().filter(|_| id != self.engine.member_id);
+            Peer {
+                id,
+                node: MemberNode { name, ..node.clone() },
+                is_voter: membership.voter_ids().any(|voter| voter == id),
+                has_started: published.is_some_and(|member| !member.client_ur_ls.is_empty()),
+                failure: links.find_map(|traffic| failure(id, traffic)),
             }
-            if reported.is_some() {
-                tracing::info!("the cluster has a leader again and accepts writes");
-            }
-            had_leader = true;
-            if has_leader.wait_for(|has_leader| !has_leader).await.is_err() {
-                return;
-            }
-        }
+        };
+        let mut peers = Vec::from_iter(membership.nodes().map(describe));
+        peers.sort_by_key(Peer::name);
+        peers
     }
 
     /// Finds out why this member has no leader, or cannot reach it.
@@ -53,11 +70,11 @@ impl Membership {
             let urls = self.engine.peers.urls(me).unwrap_or_default().join(",");
             return Outage::Unreached { leader: self.describe_member(leader), urls };
         }
-        let voters: Vec<u64> = self.engine.membership().voter_ids().collect();
-        let is_absent = |id: &&u64| **id != me && !self.engine.peers.can_replicate_to(**id);
+        let voters = Vec::from_iter(self.peers().into_iter().filter(|peer| peer.is_voter));
+        let is_absent = |it: &&Peer| it.id != me && !self.engine.peers.can_replicate_to(it.id);
         Outage::Leaderless(Electorate {
             voters: voters.len(),
-            absent: voters.iter().filter(is_absent).map(|id| self.describe_member(*id)).collect(),
+            absent: voters.iter().filter(is_absent).map(Peer::name).collect(),
             lacks_entries: self.elections.lacks_min_log_id(),
         })
     }
@@ -71,10 +88,8 @@ impl Membership {
     }
 
     fn describe_member(&self, id: u64) -> String {
-        match self.engine.membership().get_node(&id) {
-            Some(node) if !node.name.is_empty() => format!("{} ({id:x})", node.name),
-            _ => format!("{id:x}"),
-        }
+        let peer = self.peers().into_iter().find(|peer| peer.id == id);
+        peer.map_or_else(|| format!("{id:x}"), |peer| peer.name())
     }
 }
 
@@ -82,25 +97,18 @@ impl Membership {
 pub enum Outage {
     /// The heartbeats of a leader arrive, but other calls between it and this member fail.
     CutOff {
-        /// The leader's name and id.
+        /// The leader's name.
         leader: String,
     },
     /// This member reaches a leader with a majority, but gets no heartbeats from it.
     Unreached {
-        /// The leader's name and id.
+        /// The leader's name.
         leader: String,
         /// This member's peer URLs.
         urls: String,
     },
     /// This member finds no leader.
     Leaderless(Electorate),
-}
-
-impl Outage {
-    /// Whether too few members respond for a majority. Only then can they be lost.
-    pub fn lacks_majority(&self) -> bool {
-        matches!(self, Outage::Leaderless(electorate) if electorate.missing() > 0)
-    }
 }
 
 impl fmt::Display for Outage {
@@ -131,40 +139,25 @@ pub struct Electorate {
     lacks_entries: bool,
 }
 
-impl Electorate {
-    /// How many more voters a majority needs.
-    fn missing(&self) -> usize {
-        (self.voters / 2 + 1).saturating_sub(self.voters - self.absent.len())
-    }
-}
-
 impl fmt::Display for Electorate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let voters = self.voters;
-        let reachable = voters - self.absent.len();
-        let missing = self.missing();
-        if missing > 0 {
-            write!(f, "{reachable} of {voters} members are reachable: no writes until ")?;
-            return match missing {
-                1 => write!(f, "another one is back"),
-                _ => write!(f, "{missing} more are back"),
-            };
-        }
-        write!(
-            f,
-            "no leader for {reachable} reachable members of {voters}: no writes until one is elected"
-        )?;
-        let absent = self.absent.join(" or ");
+        let Electorate { voters, absent, lacks_entries } = self;
         if absent.is_empty() {
-            Ok(())
-        } else if self.lacks_entries {
+            return f.write_str("it reaches all voters, but they elect none");
+        }
+        write!(f, "it does not reach {}", absent.join(" and "))?;
+        let reachable = voters - absent.len();
+        if reachable <= voters / 2 {
+            write!(f, ", so {reachable} of {voters} members are reachable from here")
+        } else if *lacks_entries {
             write!(
                 f,
-                ". Member {absent} must return, because the others lack an acknowledged entry: was a disk restored \
-                 from an older copy?"
+                ". Member {} must return, because the others lack an acknowledged entry: was a disk restored from an \
+                 older copy?",
+                absent.join(" or ")
             )
         } else {
-            write!(f, ". If this lasts, member {absent} must return")
+            write!(f, ". If this lasts, member {} must return", absent.join(" or "))
         }
     }
 }
@@ -174,17 +167,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warning_says_who_is_missing() {
-        let describe = |absent, voters| {
-            Electorate { voters, absent: vec!["m1".to_owned(); absent], lacks_entries: true }
-                .to_string()
+    fn text_says_who_is_not_reached() {
+        let describe = |absent: &[&str]| {
+            let absent = absent.iter().map(ToString::to_string).collect();
+            Electorate { voters: 3, absent, lacks_entries: true }.to_string()
         };
         assert_eq!(
-            describe(2, 3),
-            "1 of 3 members are reachable: no writes until another one is back"
+            describe(&["m2", "m3"]),
+            "it does not reach m2 and m3, so 1 of 3 members are reachable from here"
         );
-        assert_eq!(describe(4, 5), "1 of 5 members are reachable: no writes until 2 more are back");
-        assert!(describe(1, 3).starts_with("no leader for 2 reachable members of 3"));
-        assert!(describe(1, 3).contains("Member m1 must return"));
+        assert!(describe(&["m1"]).contains("Member m1 must return"));
+        assert!(describe(&[]).starts_with("it reaches all voters"));
     }
 }

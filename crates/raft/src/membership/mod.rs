@@ -12,7 +12,7 @@
 //! - `append_rate`: how many entries the leader appends, to determine whether a new member keeps up
 //! - `removal_check`: how a member without a leader finds out that it was removed
 //! - `fault_tolerance`: how many more members may fail
-//! - `majority`: logs that the majority is lost
+//! - `majority`: whom this member does not reach, and why it has no leader
 //! - `force_new_cluster`: turns one member into a cluster of its own after the majority was lost
 //! - `survivor`: the same for a member that is running
 

@@ -54,8 +54,9 @@ pub struct SelfRepair {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error(
-        "no other listed member has data either ({0}). If the cluster is new, run `quoratectl member init`. If all \
-         members have lost their data, restore a backup on one of them; this member then joins without `member init`"
+        "no other listed member has data either ({0}). If the cluster is new, run `quoratectl member init`. If the \
+         members were reset by mistake, stop them, and run `quoratectl member reset --undo`. If all members have lost \
+         their data, restore a backup on one of them; this member then joins without `member init`"
     )]
     AllEmpty(Failures),
     #[error(
@@ -65,7 +66,8 @@ enum Obstacle {
     Unreachable(Failures),
     #[error(
         "its settings list no other member. If the cluster has others, add them to the list and restart this member. \
-         Only if the cluster is new, run `quoratectl member init`. If its only member has lost its data, restore a backup"
+         Only if the cluster is new, run `quoratectl member init`. If its only member has lost its data, restore a \
+         backup, or take back a reset with `quoratectl member reset --undo`"
     )]
     NoOthers,
     #[error(

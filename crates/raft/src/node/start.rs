@@ -176,7 +176,6 @@ fn spawn_tasks(
     tasks::spawn("log-regressions", Arc::clone(recovery).handle_log_regressions(conflicts));
     tasks::spawn("feature-level", LevelRaiser { node: Arc::clone(node) }.run());
     tasks::spawn("membership", Arc::clone(membership).maintain());
-    tasks::spawn("majority", Arc::clone(membership).report_majority());
     tasks::spawn("removal-check", Arc::clone(membership).detect_removal());
     if let Some(skip) = &engine.options.skip_entry {
         tasks::spawn("purge-crashing-entry", Arc::clone(recovery).purge_crashing_entry(skip.index));

@@ -25,7 +25,7 @@ use super::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use super::channel::{PeerChannel, Repeatable, TimeLimit};
 use super::link::{Link, Traffic};
 use super::version::incarnation_in;
-use super::{NOT_APPENDED, Peers, unavailable, wire};
+use super::{NOT_APPENDED, Peers, failure_reason, unavailable, wire};
 use crate::WriteError;
 use crate::types::LeaderTerm;
 
@@ -82,7 +82,7 @@ impl Peers {
         };
         let began = clock::now();
         let result = self.ping(link, url, timeout).await;
-        link.end_probe(url);
+        link.end_probe(url, result.as_ref().err().map(failure_reason));
         if was_up && result.is_ok() {
             self.distances.record(link.member, clock::now().saturating_duration_since(began));
         }

@@ -77,6 +77,8 @@ struct State {
     /// When the member last responded at one of its URLs.
     answered_at_url: Option<Instant>,
     unanswered_since: Option<Instant>,
+    /// The error of the latest probe, if nothing was answered since.
+    failure: Option<String>,
     /// Where the last of `connections` leads.
     return_address: Option<IpAddr>,
     search: Option<Search>,
@@ -98,6 +100,7 @@ impl State {
         self.probes = 0;
         self.answered_at = Some(clock::now());
         self.unanswered_since = None;
+        self.failure = None;
         if !self.is_at_return_address() {
             self.answered_at_url = self.answered_at;
         }
@@ -185,6 +188,11 @@ impl Link {
         self.state.lock().unanswered_since
     }
 
+    /// The error of the latest probe; `None` if the member has responded since that was sent.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.state.lock().failure.clone()
+    }
+
     /// Returns whether the caller should send a probe: none is in flight, and the link is down or has had no response
     /// for `idle_max`.
     pub(crate) fn begin_probe(&self, idle_max: Duration) -> bool {
@@ -204,11 +212,13 @@ impl Link {
 
     /// Ends the probe of the `url`th URL. It has failed only if no other call was answered meanwhile, either. So
     /// clients cannot take a link down by keeping it busy.
-    pub(super) fn end_probe(&self, url: usize) {
+    pub(super) fn end_probe(&self, url: usize, error: Option<String>) {
         if self.unanswered_since().is_some() {
             self.record(url, Outcome::Failed);
         }
-        let was_probing = std::mem::take(&mut self.state.lock().is_probing);
+        let mut state = self.state.lock();
+        state.failure = error.filter(|_| state.unanswered_since.is_some());
+        let was_probing = std::mem::take(&mut state.is_probing);
         debug_assert!(was_probing, "a probe begins before it ends");
     }
 

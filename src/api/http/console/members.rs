@@ -3,17 +3,16 @@
 use std::error::Error;
 
 use futures_util::future::join_all;
-use quorate_base::config::DEMO_VARIABLE;
-use quorate_base::metrics;
+use quorate_base::notices::{Finding, Notice, Reported, merge};
 use quorate_member::Client;
-use quorate_proto::etcdserverpb::{self, AlarmMember, AlarmType};
+use quorate_proto::etcdserverpb;
 use quorate_state::Caller;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::error::Elapsed;
 
-use super::{report, timeline};
-use crate::api::http::{Pages, gauges};
+use super::report;
+use crate::api::http::Pages;
 
 /// The cluster as shown in the console. Ids are in hexadecimal, as in etcdctl and the log.
 #[derive(Serialize)]
@@ -23,27 +22,9 @@ pub(super) struct Overview {
     member_id: String,
     /// The authenticated user; `None` if authentication is disabled.
     user: Option<String>,
-    /// Whether the members belong to `quorate demo`.
-    is_demo: bool,
-    /// Whether the cluster is a copy of another one, and has not opened.
-    is_copy: bool,
-    alarms: Vec<Alarm>,
-    disagreement: Option<Disagreement>,
+    /// The notices of the members that respond.
+    notices: Vec<Reported>,
     members: Vec<MemberOverview>,
-}
-
-#[derive(Serialize)]
-struct Alarm {
-    member_id: String,
-    alarm: &'static str,
-}
-
-/// See [`metrics::Disagreement`].
-#[derive(Serialize)]
-struct Disagreement {
-    member_ids: Vec<String>,
-    has_majority: bool,
-    last_equal_index: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -59,49 +40,25 @@ struct MemberOverview {
     error: Option<String>,
 }
 
-/// What the login form shows. It can be read without a login, so it normally omits the other members. It lists them
-/// only while there is no leader, because logins fail then.
+/// What the login form shows. It can be read without a login.
 #[derive(Serialize)]
 pub(super) struct Status {
     cluster_id: String,
     /// The name of the member that responds.
     name: String,
-    /// The voting members while there is no leader; `None` while there is one.
-    voters: Option<Vec<Voter>>,
-}
-
-#[derive(Serialize)]
-struct Voter {
-    name: String,
-    responds: bool,
+    /// Its notices while it has no leader, because logins fail then; `None` while it has one.
+    notices: Option<Vec<Reported>>,
 }
 
 /// The status for the login form.
-pub(super) async fn status(pages: &Pages) -> Status {
+pub(super) fn status(pages: &Pages) -> Status {
     let own = &pages.member;
-    let voters = if own.node().has_leader() {
-        None
-    } else {
-        let mut voters = own.cluster.members();
-        voters.retain(|member| !member.is_learner);
-        voters.sort_by(|one, other| one.name.cmp(&other.name));
-        Some(join_all(voters.into_iter().map(|member| voter(pages, member))).await)
-    };
-    let cluster_id = own.identity().cluster_id.to_string();
-    Status { cluster_id, name: own.options().name.clone(), voters }
-}
-
-async fn voter(pages: &Pages, member: etcdserverpb::Member) -> Voter {
-    let own = &pages.member;
-    // Probe the member by requesting its timeline. Its report would take a second while there is no leader.
-    let responds = member.id == own.identity().member_id.0
-        || own
-            .node()
-            .peers()
-            .page(member.id, timeline::PATH, own.node().peers().timeouts().call())
-            .await
-            .is_ok();
-    Voter { name: member.name, responds }
+    let name = own.options().name.clone();
+    let notices = (!own.node().has_leader()).then(|| {
+        let findings = crate::notices::current(own, &pages.metrics);
+        merge([(name.clone(), findings.iter().map(|finding| finding.to_notice(false)).collect())])
+    });
+    Status { cluster_id: own.identity().cluster_id.to_string(), name, notices }
 }
 
 /// The innermost cause of a failed request, such as "Connection refused". The outer errors only name their layer.
@@ -121,32 +78,25 @@ pub(super) async fn overview(pages: &Pages, client: &Client) -> Overview {
     };
     let mut members = pages.member.cluster.members();
     members.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut members = join_all(members.into_iter().map(|it| member_overview(pages, it))).await;
+    let is_root = pages.member.access.is_root(client).await;
+    let notices = members.iter_mut().map(|it| (it.name.clone(), it.take_notices(is_root)));
     Overview {
         cluster_id: identity.cluster_id.to_string(),
         member_id: identity.member_id.to_string(),
         user,
-        is_demo: std::env::var_os(DEMO_VARIABLE).is_some(),
-        is_copy: pages.member.reads.is_copy(),
-        alarms: pages.member.reads.alarms().iter().map(Alarm::from).collect(),
-        disagreement: gauges::disagreement(&pages.member, &pages.metrics).map(Disagreement::from),
-        members: join_all(members.into_iter().map(|member| member_overview(pages, member))).await,
+        notices: merge(notices),
+        members,
     }
 }
 
-impl From<&AlarmMember> for Alarm {
-    fn from(alarm: &AlarmMember) -> Alarm {
-        let name = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name());
-        Alarm { member_id: format!("{:x}", alarm.member_id), alarm: name }
-    }
-}
-
-impl From<metrics::Disagreement> for Disagreement {
-    fn from(found: metrics::Disagreement) -> Disagreement {
-        Disagreement {
-            member_ids: found.ids.iter().map(|id| format!("{id:x}")).collect(),
-            has_majority: found.has_majority,
-            last_equal_index: found.last_equal_index,
-        }
+impl MemberOverview {
+    /// Removes the findings from the report, and returns what the user may know of them.
+    fn take_notices(&mut self, is_root: bool) -> Vec<Notice> {
+        let report = self.report.as_mut().and_then(Value::as_object_mut);
+        let findings = report.and_then(|report| report.remove("findings")).unwrap_or_default();
+        let findings: Vec<Finding> = serde_json::from_value(findings).unwrap_or_default();
+        findings.iter().map(|finding| finding.to_notice(is_root)).collect()
     }
 }
 
@@ -158,7 +108,7 @@ async fn member_overview(pages: &Pages, member: etcdserverpb::Member) -> MemberO
     } else {
         let page = own.node().peers().page(
             member.id,
-            report::PATH,
+            report::WITH_FINDINGS,
             2 * own.node().peers().timeouts().call(),
         );
         page.await.and_then(|page| Ok(serde_json::from_slice(&page)?))

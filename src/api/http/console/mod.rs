@@ -131,7 +131,7 @@ async fn poll(
 ) -> Result<Vec<u8>, Error> {
     memory.reserve(REPORTS_BYTES).await?;
     if name == "status" {
-        return Ok(text(&members::status(pages).await));
+        return Ok(text(&members::status(pages)));
     }
     let client = session::client(pages, fields).await?;
     match name {

@@ -1,4 +1,4 @@
-//! A member's report to the console: its release, the latency of a read, and selected metrics. The metrics are taken
+//! A member's report to the console: its release, the latency of a read, its notices and selected metrics. The metrics are taken
 //! from the member's `/metrics` page, so that the console agrees with `quoratectl top` and Prometheus.
 //!
 //! Members request the report from each other on the peer port.
@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Response, StatusCode};
+use quorate_base::notices::Finding;
 use quorate_base::release;
 use quorate_grpc::Body;
 use quorate_member::Member;
-use quorate_raft::Problem;
 use quorate_redis_server::service::RedisService;
 use quorate_tasks as tasks;
 use serde::Serialize;
@@ -21,7 +21,10 @@ use super::timeline;
 use crate::api::http::{error, gauges, with};
 
 /// The path of the report on the peer port.
-pub(super) const PATH: &str = "/console/report";
+const PATH: &str = "/console/report";
+
+/// Requests the report with its findings. They can name clients, so they go only to a member that asks for them.
+pub(super) const WITH_FINDINGS: &str = "/console/report?findings";
 
 /// The metrics that are reported, with all their labels.
 const REPORTED: &[&str] = &[
@@ -43,7 +46,8 @@ const REPORTED: &[&str] = &[
     "quorate_dynamodb_memory_max_bytes",
     "quorate_dynamodb_tables",
     "quorate_failures_tolerated",
-    "quorate_health_problem",
+    "quorate_feature_level",
+    "quorate_memory_limit_bytes",
     "quorate_redis_connections",
     "quorate_redis_evicted_total",
     "quorate_redis_expired_total",
@@ -62,8 +66,8 @@ pub(super) struct Report {
     release: &'static str,
     /// The latency of a linearizable read; `None` if it fails.
     read_ms: Option<f64>,
-    /// The disk is almost full, so writes are refused.
-    is_disk_full: bool,
+    /// The member that serves the console turns them into the notices that its user may see.
+    findings: Vec<Finding>,
     /// The memory limit for Redis keys; 0 if there is none.
     redis_bytes_max: u64,
     /// The number of keys in each Redis database, as INFO shows it to every user.
@@ -81,14 +85,16 @@ pub(super) async fn of(member: &Arc<Member>) -> Report {
         let metrics = reporter.node().peers().metrics();
         selected(&gauges::render(&reporter, metrics, false))
     });
+    let metrics = metrics.await.expect("a panic ends the process");
     let redis = RedisService::of(member).stats();
     Report {
         release: release::QUORATE_VERSION,
         read_ms: latency.map(|latency| latency.as_secs_f64() * 1000.0),
-        is_disk_full: member.node().health.status().has(Problem::DiskFull),
+        // Rendering the metrics has brought them up to date.
+        findings: member.node().peers().metrics().notices.findings(),
         redis_bytes_max: if redis.bytes_max == u64::MAX { 0 } else { redis.bytes_max },
         redis_keys: redis.keys.iter().map(|(keys, _)| *keys).collect(),
-        metrics: metrics.await.expect("a panic ends the process"),
+        metrics,
     }
 }
 
@@ -108,7 +114,11 @@ pub(crate) async fn handle(member: Option<&Arc<Member>>, request: Parts) -> Resp
     if request.uri.path() == timeline::PATH {
         return with(StatusCode::OK, "application/json", timeline::own(member));
     }
-    let report = serde_json::to_vec(&of(member).await);
+    let mut report = of(member).await;
+    if request.uri.query().is_none() {
+        report.findings.clear();
+    }
+    let report = serde_json::to_vec(&report);
     with(StatusCode::OK, "application/json", report.expect("numbers and texts are JSON"))
 }
 
