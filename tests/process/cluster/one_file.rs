@@ -28,6 +28,8 @@ use support::wait::{until, until_true};
 use tempfile::TempDir;
 use tonic::{Code, Request};
 
+use crate::operations::notices::{until_no_notice, until_notice};
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const WAITS: &str = "this member has no data, and waits";
@@ -538,4 +540,27 @@ async fn abandoned_replacement_does_not_block_self_repair() {
     })
     .await;
     assert_eq!(machines.voters("3"), "123");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn top_shows_waiting_members_and_an_outdated_list() {
+    let mut machines = Machines::new();
+    machines.start("123", "123").await;
+    let screen = ctl(&machines.endpoints("123"), "top --interval=1ms");
+    assert!(screen.contains("3 of 3 members answer") && screen.contains(WAITS), "{screen}");
+    assert_eq!(screen.matches(" waiting ").count(), 3, "{screen}");
+    assert!(!screen.contains("does not answer") && !screen.contains("--endpoints"), "{screen}");
+    ctl(&machines.endpoints("123"), "member init");
+    until_no_notice(machines.member('1')).await;
+
+    machines.start("4", "124").await;
+    machines.apply("12", "124", "--yes --allow-removal").unwrap();
+    let voters = machines.hosts("124");
+    assert!(until_notice(machines.member('1'), "outdated_list").await.contains(&voters));
+    for machine in ['1', '2'] {
+        machines.launch(machine, "124");
+        machines.member(machine).until_ready().await;
+    }
+    until_no_notice(machines.member('1')).await;
 }

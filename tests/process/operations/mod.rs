@@ -15,6 +15,7 @@ mod machine;
 mod manual;
 mod messages;
 mod migrate;
+pub(crate) mod notices;
 mod operator;
 mod pages;
 mod process;

@@ -274,15 +274,12 @@ async fn a_lost_majority_is_logged_and_explains_a_timeout() {
         member.kill().await;
     }
     let last = &cluster.members[0];
-    last.until_line("1 of 3 members are reachable: no writes", TIMEOUT).await;
+    last.until_line("1 of 3 members are reachable from here", TIMEOUT).await;
     let (_, error) = ctl(last.endpoint(), &["--command-timeout=1s", "put", "a", "b"]);
-    assert!(
-        error.contains("no leader and accepts no writes: 2 of its 3 members must run"),
-        "{error}"
-    );
+    assert!(error.contains("has no leader: it does not reach"), "{error}");
     assert!(error.contains("Error: context deadline exceeded\n"), "{error}");
     let (_, error) = ctl(last.endpoint(), &["--command-timeout=1s", "endpoint", "health"]);
-    assert!(error.contains("no leader and accepts no writes"), "{error}");
+    assert!(error.contains("has no leader: it does not reach"), "{error}");
     for line in
         ["endpoint status", "member list --consistency=s", "get a --consistency=s", "defrag"]
     {
@@ -313,12 +310,12 @@ async fn members_without_a_majority_are_described_and_awaited() {
     for member in &mut cluster.members[1..] {
         member.kill().await;
     }
-    cluster.members[0].until_line("1 of 3 members are reachable: no writes", TIMEOUT).await;
+    cluster.members[0].until_line("1 of 3 members are reachable from here", TIMEOUT).await;
     let login = ["--user=root:secret", "--command-timeout=1s", "-w=json"];
     let (status, error) = ctl(&endpoint, &[&login[..], &["endpoint", "status"]].concat());
     let status: Value = serde_json::from_str(&status).unwrap();
     assert_eq!(status[0]["Status"]["errors"], json!(["etcdserver: no leader"]), "{status}");
-    assert!(error.contains("2 of its 3 members must run"), "{error}");
+    assert!(error.contains("has no leader: it does not reach"), "{error}");
     assert!(error.contains("passwords can only be checked with a majority"), "{error}");
     let (state, error) = ctl(&endpoint, &[&login[..], &["top", "--interval=10ms"]].concat());
     let state: Value = serde_json::from_str(&state).expect(&error);

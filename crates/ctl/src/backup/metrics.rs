@@ -100,7 +100,8 @@ impl Metrics {
         dir.map_or(Ok(()), |dir| replace(&dir.join(FILE), &self.text()))
     }
 
-    fn is_ready(&self) -> bool {
+    /// Whether this process has recently extended a backup that can be restored.
+    pub(super) fn is_ready(&self) -> bool {
         self.has_progress && self.last_success + READY_SECONDS_MAX >= Time::now().unix_ms / 1000
     }
 }

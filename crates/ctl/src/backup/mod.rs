@@ -15,6 +15,7 @@
 //! - [`transfer`]: uploads and downloads
 //! - [`http`]: the HTTP client for buckets
 //! - [`age`]: encrypts and decrypts objects
+//! - [`record`]: the record of its last success in the cluster; `dismiss`
 //! - [`metrics`]: the age of the backup, for Prometheus
 
 pub(crate) mod age;
@@ -31,6 +32,7 @@ pub(crate) mod listing;
 pub(crate) mod metrics;
 mod owner;
 pub(crate) mod plan;
+pub(crate) mod record;
 mod schedule;
 pub(crate) mod store;
 pub(crate) mod transfer;

@@ -3,10 +3,12 @@
 //! A snapshot for a bucket, or one that is to be encrypted, is first saved and verified as a compressed scratch file.
 //! The contents of existing snapshots are never changed. After a restart, the schedule continues from the newest one.
 
+use std::cell::Cell;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::Duration;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use quorate_etcd_files::packed::DatabaseFile;
@@ -18,8 +20,9 @@ use super::catalog::{self, Catalog};
 use super::labels::Claim;
 use super::metrics::Metrics;
 use super::owner::count_histories;
+use super::record;
 use super::store::{ENCRYPTED, Store, blocking};
-use crate::client::now;
+use crate::client::{Client, now};
 use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::keys::time::Time;
@@ -62,16 +65,33 @@ pub(super) async fn run(
         () = signals.next() => return Ok(()),
     };
     let age = newest_ms.map(|it| Duration::from_millis(Time::now().unix_ms.saturating_sub(it)));
-    let mut wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
+    let wait = age.map_or(Duration::ZERO, |age| args.every.saturating_sub(age));
+    let current_until = Cell::new(now() + wait);
+    let current = || (now() < current_until.get()).then(Rc::default);
+    let client = Client::new(flags)?;
+    tokio::select! {
+        result = Box::pin(repeat(args, store, flags, &current_until, out)) => result,
+        never = Box::pin(record::keep_recorded(&client, &store.location, current)) => match never {},
+        () = signals.next() => Ok(()),
+    }
+}
+
+/// Saves a snapshot at `current_until`, and then on the schedule. Moves that time after each success.
+async fn repeat(
+    args: &RunArgs,
+    store: &Store,
+    flags: &GlobalFlags,
+    current_until: &Cell<Instant>,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let mut wait = current_until.get().saturating_duration_since(now());
     loop {
-        let next = async {
-            tokio::time::sleep(wait).await;
-            (now(), attempt(args, store, flags, out).await)
-        };
-        let (begun, Outcome { is_stored, result: saved }) = tokio::select! {
-            attempted = Box::pin(next) => attempted,
-            () = signals.next() => return Ok(()),
-        };
+        tokio::time::sleep(wait).await;
+        let begun = now();
+        let Outcome { is_stored, result: saved } = attempt(args, store, flags, out).await;
+        if is_stored {
+            current_until.set(now() + args.every.max(2 * record::POLL_INTERVAL));
+        }
         wait = args.every.saturating_sub(begun.elapsed());
         if let Err(error) = saved {
             if matches!(error, Error::Permanent(_)) {

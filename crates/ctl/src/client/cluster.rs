@@ -6,11 +6,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, TryFutureExt, join_all};
+use futures_util::future::{BoxFuture, TryFutureExt, join};
 use prost::Message;
+use quorate_base::notices::Sentences;
 use quorate_client::raw::{Refusal, Repeat, Session};
 use quorate_client::{Builder, Failure, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
+use quorate_proto::quorate::operate::NoticesResponse;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
 
@@ -18,7 +20,7 @@ use super::clock::now;
 use super::credentials::{Credentials, credentials, needs_prompt};
 use super::warnings::Warnings;
 use crate::client::metrics::{self, MetricsPage};
-use crate::client::{quorum, tls};
+use crate::client::{notices, tls};
 use crate::error::{Error, NO_LEADER};
 use crate::flags::GlobalFlags;
 
@@ -37,6 +39,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Client {
     library: quorate_client::Client,
     credentials: Credentials,
+    /// Builds a client for what must work without a majority, and so without a login by password.
+    anonymous: Builder,
+    /// Whether a timeout prints the members' notices.
+    shows_notices: bool,
     command_timeout: Duration,
     warnings: Arc<Warnings>,
 }
@@ -94,6 +100,7 @@ impl Client {
         credentials: Credentials,
         parent: Option<&Warnings>,
     ) -> Result<Self, Error> {
+        let anonymous = builder.clone().wait_for_leader(false);
         let builder = match &credentials {
             Credentials::Anonymous => builder,
             Credentials::Token(token) => builder.token(token),
@@ -121,7 +128,12 @@ impl Client {
         });
         let command_timeout = flags.command_timeout;
         let library = builder.build()?.with_message(&flags.message)?;
-        Ok(Self { library, credentials, command_timeout, warnings })
+        Ok(Self { library, credentials, anonymous, shows_notices: true, command_timeout, warnings })
+    }
+
+    /// For a command that prints the notices itself.
+    pub(crate) fn without_notices(self) -> Self {
+        Self { shows_notices: false, ..self }
     }
 
     /// Sets whether failed calls print a warning with the likely reason.
@@ -266,23 +278,39 @@ impl Client {
     /// After a timeout, asks the members for likely causes, such as a lost majority, and prints them as warnings.
     async fn explain_timeout(&self, failures: &[Failure]) {
         let explained = failures.iter().filter(|failure| names_cause(failure));
-        explained.clone().for_each(|failure| self.warnings.warn(&failure.to_string()));
-        // A member knows its cause better than its metrics show.
-        if explained.count() == self.endpoints().count() {
-            return;
+        explained.for_each(|failure| self.warnings.warn(&failure.to_string()));
+        let (pages, members) = join(self.metrics(), self.notices()).await;
+        let mut found = notices::merged(members);
+        found.retain(|it| it.notice.is_critical || it.notice.kind == "unreachable");
+        let is_said = |text: &str| failures.iter().any(|failure| failure.reason.contains(text));
+        for reported in found.iter().filter(|it| self.shows_notices && !is_said(&it.notice.text)) {
+            self.warnings.warn(&reported.to_string());
         }
-        let pages = self.metrics().await;
-        let mut sessions = Vec::new();
-        // Skip connecting if a login is required: a login needs a majority, so it would time out again.
-        if !self.has_password() {
-            let names: Vec<&str> = self.endpoints().collect();
-            let connect = |index| timeout(metrics::TIMEOUT, self.session_at(index));
-            let connected = join_all((0..names.len()).map(connect)).await;
-            let named = |session: Session| (names[session.endpoint], session);
-            sessions.extend(connected.into_iter().flatten().flatten().map(named));
+        // etcd has no notices, and a member of Quorate has none during an ordinary election.
+        let leaderless = pages.iter().filter(|page| !page.is_set("etcd_server_has_leader"));
+        for name in leaderless.clone().map(MetricsPage::name) {
+            if !found.iter().any(|it| it.notice.is_critical && it.members.contains(&name)) {
+                self.warnings.warn(&format!("{name} has no leader, which needs a majority"));
+            }
         }
-        for warning in quorum::warnings(&pages, &sessions, self.has_password()).await {
-            self.warnings.warn(&warning);
+        if self.has_password() && !pages.is_empty() && leaderless.count() == pages.len() {
+            self.warnings.warn(
+                "passwords can only be checked with a majority; client certificates work without one",
+            );
+        }
+    }
+
+    /// The notices of the endpoints that respond in time. Needs no login, and so no majority.
+    pub(crate) async fn notices(&self) -> Vec<NoticesResponse> {
+        let Ok(client) = self.anonymous.clone().build() else { return Vec::new() };
+        notices::read_all(&client).await
+    }
+
+    /// The notices of the only endpoint. If the client `is_logged_in`, root also gets the names of clients.
+    pub(crate) async fn notices_of_endpoint(&self, is_logged_in: bool) -> Option<NoticesResponse> {
+        match is_logged_in {
+            true => notices::read(self.library.session(None)).await,
+            false => self.notices().await.pop(),
         }
     }
 
@@ -310,8 +338,9 @@ impl Client {
 
     /// The endpoints with a full disk, one per line; `None` if there are none.
     async fn full_disks(&self) -> Option<String> {
-        let pages = self.metrics().await;
-        let full: Vec<String> = pages.iter().filter_map(MetricsPage::full_disk).collect();
+        let mut found = notices::merged(self.notices().await);
+        found.retain(|reported| reported.notice.kind == "disk_full");
+        let full = Vec::from_iter(found.iter().map(|it| Sentences(&it.notice).to_string()));
         (!full.is_empty()).then(|| full.join("\n"))
     }
 
@@ -321,7 +350,10 @@ impl Client {
         if !(self.has_password() && error.is_late()) {
             return None;
         }
-        Some(MetricsPage(self.page("/metrics").await.ok()?).status())
+        let (page, members) = join(self.page("/metrics"), self.notices()).await;
+        let mut status = MetricsPage(page.ok()?).status();
+        status.errors.extend(members.iter().flat_map(notices::faults));
+        Some(status)
     }
 
     /// Whether calls need a login with a password.

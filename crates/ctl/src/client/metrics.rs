@@ -21,18 +21,6 @@ pub(crate) const INFO: &str = "quorate_member_info";
 /// delays each connection by 300 ms.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Problems of a member's health, in the server's words.
-pub(crate) const SLOW_DISK: &str = "the member's disk is much slower than that of another member";
-pub(crate) const STALLED: &str = "the member does not apply committed entries";
-pub(crate) const CUT_OFF: &str = "the member cannot reach the leader or a majority";
-pub(crate) const HISTORY_FULL: &str = "etcd's history has filled its share of the memory; compact it, and shorten \
-                                       or remove --auto-compaction-retention";
-pub(crate) const DIVERGED: &str = "the member's data differs from that of the majority";
-const DAMAGED: &str = "the member's data is damaged";
-
-/// The errors of a status that concern only the member that reports them, and do not name it.
-pub(crate) const FAULTS: [&str; 4] = [DAMAGED, STALLED, CUT_OFF, DIVERGED];
-
 /// The text of a page: lines of `name{labels} value`, with one line for each set of labels.
 pub(crate) struct MetricsPage(pub(crate) String);
 
@@ -87,57 +75,6 @@ impl MetricsPage {
         self.sum("etcd_network_known_peers").map(|count| count as usize)
     }
 
-    /// If the member's disk is full, the error that its status would report.
-    pub(crate) fn full_disk(&self) -> Option<String> {
-        let name = self.name();
-        let is_full = self.is_set("quorate_disk_full");
-        is_full.then(|| format!("the disk of {name} is full: free some space on it"))
-    }
-
-    /// Those of [`FAULTS`] that the member has.
-    fn faults(&self) -> impl Iterator<Item = String> {
-        let gauges = [
-            (r#"quorate_health_problem{reason="damaged"}"#, DAMAGED),
-            (r#"quorate_health_problem{reason="stalled"}"#, STALLED),
-            (r#"quorate_health_problem{reason="cut_off"}"#, CUT_OFF),
-            (r#"quorate_health_problem{reason="diverged"}"#, DIVERGED),
-        ];
-        gauges.into_iter().filter(|(name, _)| self.is_set(name)).map(|(_, text)| text.to_owned())
-    }
-
-    /// The problems of the member's health, except for a missing leader, a full disk and alarms.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let present = self.samples("quorate_health_problem").filter(|(_, value)| *value > 0.0);
-        let others = present.filter_map(|(labels, _)| match label_in(labels, "reason")?.as_str() {
-            "no_leader" | "disk_full" | "corrupt" | "damaged" | "stalled" | "cut_off"
-            | "diverged" => None,
-            "history_full" => Some(HISTORY_FULL.to_owned()),
-            "slow_disk" => Some(SLOW_DISK.to_owned()),
-            "joining" => Some("the member's vote does not count yet".to_owned()),
-            "log_hangs" => Some("the disk does not write the log".to_owned()),
-            unknown => Some(format!("the member reports the problem {unknown:?}")),
-        });
-        self.faults().chain(others).collect()
-    }
-
-    /// If the data of any members differs, the error that their status reports. Every member's page shows that.
-    pub(crate) fn disagreement(&self) -> Option<String> {
-        const INDEX: &str = "quorate_disagreement_last_equal_index";
-        // The other metrics outlast the disagreement.
-        if !self.is_set("quorate_members_differing") {
-            return None;
-        }
-        let members = self.label(INDEX, "members")?;
-        let index = self.sum(INDEX).filter(|index| *index > 0.0);
-        let index =
-            index.map(|index| format!(" (last equal at index {index})")).unwrap_or_default();
-        Some(if self.is_set("quorate_disagreement_has_majority") {
-            format!("the data of {members} differs from the majority's{index}")
-        } else {
-            format!("the data of {members} differs{index}, and no majority agrees")
-        })
-    }
-
     /// The member's status, reconstructed from the page. The status lacks the term. If the member
     /// is a follower, it also lacks the leader's id.
     pub(crate) fn status(&self) -> StatusResponse {
@@ -148,7 +85,6 @@ impl MetricsPage {
             self.is_set(&name)
         });
         let errors = no_leader.then(|| NO_LEADER.to_owned()).into_iter();
-        let errors = errors.chain(self.faults()).chain(self.full_disk());
         let errors = errors.chain(alarms.map(|alarm| format!("alarm:{alarm}")));
         let is_leader = self.is_set("etcd_server_is_leader");
         StatusResponse {
@@ -170,22 +106,6 @@ impl MetricsPage {
             ..StatusResponse::default()
         }
     }
-}
-
-/// Whether this error of a status reports a full disk.
-pub(crate) fn is_full_disk(error: &str) -> bool {
-    error.starts_with("the disk of ")
-}
-
-/// Whether this error of a status is a [`MetricsPage::disagreement`].
-pub(crate) fn is_disagreement(error: &str) -> bool {
-    error.starts_with("the data of ")
-}
-
-/// Whether the member has diverged and is taken out, so that it serves little more than its status.
-pub(crate) fn is_taken_out(status: &StatusResponse) -> bool {
-    // The member puts its name before the problem, and the remedy after it.
-    status.errors.iter().any(|error| error.contains(DIVERGED))
 }
 
 /// The value of `label` in the `labels` of a line.
@@ -256,50 +176,15 @@ mod tests {
 # TYPE etcd_server_has_leader gauge
 etcd_server_has_leader 0
 etcd_server_id{server_id=\"1f\"} 1
-etcd_network_known_peers{Local=\"1f\",Remote=\"1f\"} 1
-etcd_network_known_peers{Local=\"1f\",Remote=\"2\"} 1
-etcd_network_known_peers{Local=\"1f\",Remote=\"3\"} 1
 etcd_debugging_mvcc_current_revision 7
 quorate_alarms{alarm=\"NOSPACE\"} 0
 quorate_alarms{alarm=\"CORRUPT\"} 1
-quorate_disk_full 1
-quorate_disk_full_of_others 5
 quorate_member_info{release=\"0.9.0\",name=\"m1\",data_dir=\"/a\"} 1
 ";
         let page = MetricsPage(page.to_owned());
-        assert_eq!(page.members(), Some(3));
         let status = page.status();
         let header = status.header.unwrap();
         assert_eq!((header.member_id, header.revision, status.leader), (0x1f, 7, 0));
-        let full = "the disk of m1 is full: free some space on it";
-        assert_eq!(status.errors, [NO_LEADER, full, "alarm:CORRUPT"]);
-    }
-
-    #[test]
-    fn disagreement_is_described_only_while_it_lasts() {
-        let describe = |count: u8, members: &str, has_majority: u8, index: u64| {
-            let page = format!(
-                "quorate_members_differing {count}\n\
-                 quorate_disagreement_last_equal_index{{members=\"{members}\"}} {index}\n\
-                 quorate_disagreement_has_majority{{members=\"{members}\"}} {has_majority}\n"
-            );
-            MetricsPage(page).disagreement()
-        };
-        let one = describe(1, "m3", 1, 12_345_678).unwrap();
-        assert_eq!(
-            one,
-            "the data of m3 differs from the majority's (last equal at index 12345678)"
-        );
-        assert!(is_disagreement(&one));
-        let two = describe(2, "m1, m2", 0, 0).unwrap();
-        assert_eq!(two, "the data of m1, m2 differs, and no majority agrees");
-        assert_eq!(describe(0, "m3", 1, 7), None);
-    }
-
-    #[test]
-    fn member_that_is_taken_out_is_recognized_without_a_login() {
-        let page = MetricsPage("quorate_health_problem{reason=\"diverged\"} 1\n".to_owned());
-        assert_eq!(page.problems(), [DIVERGED]);
-        assert!(is_taken_out(&page.status()));
+        assert_eq!(status.errors, [NO_LEADER, "alarm:CORRUPT"]);
     }
 }

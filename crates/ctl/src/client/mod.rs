@@ -8,7 +8,7 @@
 //! - [`discovery`]: endpoints from SRV records
 //! - [`warnings`]: explains failed connections
 //! - [`metrics`]: parses a member's `/metrics`
-//! - [`quorum`]: finds the likely cause of a timeout
+//! - [`notices`]: reads what members have seen
 //! - [`range`]: key ranges from arguments, and reading one
 //! - [`pages`]: reads many keys
 //! - [`url`]: logins in URLs
@@ -19,8 +19,8 @@ mod cluster;
 mod credentials;
 pub(crate) mod discovery;
 pub(crate) mod metrics;
+pub(crate) mod notices;
 pub(crate) mod pages;
-mod quorum;
 pub(crate) mod range;
 mod setup;
 pub(crate) mod tls;

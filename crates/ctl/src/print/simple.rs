@@ -9,7 +9,6 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 use super::auth;
 use super::output::{EndpointHealth, MemberChange, Output};
 use super::rows::{alarm_type, event_type, hash_row, member_row, status_row};
-use crate::client::metrics::HISTORY_FULL;
 use crate::go;
 
 /// The destination, and the flags that affect this format.
@@ -167,10 +166,11 @@ fn rows(writer: &mut Writer<'_>, rows: impl Iterator<Item = Vec<String>>) -> io:
 
 fn health(writer: &mut Writer<'_>, item: &EndpointHealth) -> io::Result<()> {
     let endpoint = &item.endpoint;
-    if item.error == HISTORY_FULL {
+    if item.error == quorate_state::RequestError::HistoryFull.to_string() {
         eprintln!(
-            "{endpoint} is unhealthy: {HISTORY_FULL}. It refuses puts, but still commits leases, locks and the \
-             writes of the other APIs"
+            "{endpoint} is unhealthy: {}. It refuses puts, but still commits leases, locks and the writes of the other \
+             APIs",
+            item.error
         );
         return Ok(());
     }

@@ -46,6 +46,7 @@ use super::frames::Writer;
 use super::listing::Listing;
 use super::metrics::{self, Metrics};
 use super::owner::{self, CLOCK_SKEW_MS_MAX, Cluster};
+use super::record;
 use super::store::{Store, blocking};
 use super::transfer::Uploaded;
 use crate::client::{Client, Session};
@@ -107,12 +108,12 @@ impl Queued {
     }
 }
 
-/// Whether `entry` only advances the clock, or renews leases and sessions. A restore renews them anyway.
+/// Whether `entry` only advances the clock, records a backup, or renews leases and sessions, as a restore does.
 fn is_heartbeat(entry: &LogEntry) -> bool {
     entry::decode(entry.index, entry.proposal.clone()).is_ok_and(|proposal| {
         proposal.groups.iter().flat_map(|group| &group.commands).all(|command| {
             match &command.body {
-                Some(Body::LeaseRenew(_)) => true,
+                Some(Body::LeaseRenew(_) | Body::RecordBackup(_)) => true,
                 Some(Body::Zookeeper(bytes)) => {
                     matches!(TreeCommand::decode(bytes), Some(TreeCommand::RenewSessions(_)))
                 }
@@ -190,7 +191,10 @@ pub(super) async fn run(
         let failed = |error| Error::General(format!("cannot listen on {address}: {error}"));
         listener = Some(TcpListener::bind(address).await.map_err(failed)?);
     }
+    let recorder = Client::new(flags)?;
+    let recording = record::keep_recorded(&recorder, &location, || uploader.current_chain());
     tokio::select! {
+        never = Box::pin(recording) => match never {},
         error = Box::pin(uploader.follow()) => return Err(error),
         never = uploader.upload_log() => match never {},
         never = Box::pin(metrics::serve(listener, &uploader.metrics)) => match never {},
@@ -261,6 +265,11 @@ impl Uploader<'_> {
                 *it = Metrics { last_success, failures: 0, has_progress: true, ..*it }
             });
         }
+    }
+
+    /// The chain in which the present can be restored; `None` if the backup is behind.
+    fn current_chain(&self) -> Option<Rc<str>> {
+        self.restorable.borrow().clone().filter(|_| self.metrics.get().is_ready())
     }
 
     fn report_gap(&self, from: Time, cause: &str) {

@@ -13,19 +13,16 @@ use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, RangeRequest, StatusRequest,
 };
 use quorate_proto::quorate::operate::operate_client::OperateClient;
-use quorate_proto::quorate::operate::{MemberOutlook, OutlookRequest};
+use quorate_proto::quorate::operate::{NoticesResponse, OutlookRequest};
 use tonic::Code;
 
-use crate::client::{Client, Repeat, client_and_format, metrics, now};
+use crate::client::{Client, Repeat, client_and_format, metrics, notices, now};
 use crate::commands::cluster::census::{self, Affiliation};
 use crate::commands::cluster::member;
 use crate::commands::printer;
-use crate::error::Error;
+use crate::error::{Error, NO_LEADER};
 use crate::flags::{GlobalFlags, parse_int};
 use crate::print::{EndpointHash, EndpointHealth, EndpointStatus, Output};
-
-/// Members that lag by more log entries than this are reported; a healthy member may lag a little for a moment.
-const BEHIND: u64 = 1000;
 
 /// How long a member gets to update its health status after it has caught up.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
@@ -80,7 +77,9 @@ pub(crate) async fn run(
     let mut clients = Vec::with_capacity(endpoints.len());
     for endpoint in endpoints {
         let flags = GlobalFlags { endpoints: vec![endpoint.clone()], ..flags.clone() };
-        clients.push((endpoint, client.like(&flags)?));
+        let client = client.like(&flags)?;
+        let is_health = matches!(args.verb, EndpointVerb::Health { .. });
+        clients.push((endpoint, if is_health { client.without_notices() } else { client }));
     }
     let mut printer = printer(format, flags, out);
     match args.verb {
@@ -91,20 +90,20 @@ pub(crate) async fn run(
                 eprintln!("Warning: {split}");
             }
             if std::io::stderr().is_terminal() {
-                let answers = |endpoint: &String| {
-                    let mut found = list.iter().filter(|found| found.endpoint == *endpoint);
-                    found.any(|EndpointStatus { status, .. }| {
-                        !metrics::is_without_login(status) && !metrics::is_taken_out(status)
-                    })
+                let members = join_all(clients.iter().map(|(_, client)| client.notices())).await;
+                warn_of(members.into_iter().flatten());
+                let is_well = |endpoint: &String| {
+                    list.iter().any(|it| it.endpoint == *endpoint && it.status.errors.is_empty())
                 };
-                clients.retain(|(endpoint, _)| answers(endpoint));
+                clients.retain(|(endpoint, _)| is_well(endpoint));
                 outlook(&clients).await;
             }
             failure.map_or(Ok(()), |_| Err(Error::Reported))
         }
         EndpointVerb::Health { .. } => {
-            let list = healths(&clients).await;
+            let (list, members) = healths(&clients).await;
             printer.print(&Output::EndpointHealth(&list))?;
+            warn_of(members);
             let is_healthy = list.iter().all(|health| health.error.is_empty());
             // Do not wait for a failed endpoint a second time.
             let limit = if is_healthy { flags.command_timeout } else { metrics::TIMEOUT };
@@ -146,6 +145,10 @@ async fn find_split(
     Ok((!lines.is_empty()).then(|| lines.join("\n  ")))
 }
 
+fn warn_of(members: impl IntoIterator<Item = NoticesResponse>) {
+    notices::merged(members).iter().for_each(|reported| eprintln!("Warning: {reported}"));
+}
+
 /// On a terminal, prints how many member failures the cluster can tolerate. etcd does not provide this information.
 async fn outlook(clients: &[(String, Client)]) {
     for (_, client) in clients {
@@ -161,14 +164,6 @@ async fn outlook(clients: &[(String, Client)]) {
             count => format!("{count} more members may fail"),
         };
         eprintln!("{more}.");
-        for member in outlook.members {
-            let MemberOutlook { id, is_present, entries_behind, .. } = member;
-            if !is_present {
-                eprintln!("Member {id:x} does not answer.");
-            } else if entries_behind > BEHIND {
-                eprintln!("Member {id:x} is {entries_behind} entries behind.");
-            }
-        }
         return;
     }
 }
@@ -224,11 +219,29 @@ async fn hashes(clients: &[(String, Client)], revision: i64) -> (Vec<EndpointHas
     (list, failure)
 }
 
-/// Checks all endpoints concurrently. The results are in the order of completion.
-async fn healths(clients: &[(String, Client)]) -> Vec<EndpointHealth> {
-    let questions: FuturesUnordered<_> =
-        clients.iter().map(|(endpoint, client)| health(endpoint.clone(), client)).collect();
-    questions.collect().await
+/// Checks all endpoints concurrently. Returns the results in the order of completion, and the members' notices.
+async fn healths(clients: &[(String, Client)]) -> (Vec<EndpointHealth>, Vec<NoticesResponse>) {
+    let check = async |(endpoint, client): &(String, Client)| {
+        let mut health = health(endpoint.clone(), client).await;
+        let mut member = client.notices_of_endpoint(health.healthy).await;
+        if health.healthy && notices::has(member.as_ref(), "stalled") {
+            // The read may have waited for the end of the stall.
+            tokio::time::sleep(STATUS_DELAY).await;
+            member = client.notices_of_endpoint(true).await;
+        }
+        if health.healthy {
+            let faults = match &member {
+                Some(member) => notices::faults(member).collect(),
+                None => status_errors(client).await,
+            };
+            health.healthy = faults.is_empty();
+            health.error = faults.join("; ");
+        }
+        (health, member)
+    };
+    let checks: FuturesUnordered<_> = clients.iter().map(check).collect();
+    let (list, members): (Vec<_>, Vec<_>) = checks.unzip().await;
+    (list, members.into_iter().flatten().collect())
 }
 
 async fn health(endpoint: String, client: &Client) -> EndpointHealth {
@@ -250,47 +263,18 @@ async fn health(endpoint: String, client: &Client) -> EndpointHealth {
     };
     let took = Some(start.elapsed());
     let error = if error.is_empty() { alarms(client).await } else { error };
-    let error = if error.is_empty() { faults(&endpoint, client).await } else { error };
     EndpointHealth { endpoint, healthy: error.is_empty(), took, error }
 }
 
-/// Describes what makes a member unhealthy although it has served a read. A slow disk only causes a warning, and so
-/// does a disagreement: a member that still serves is not known to be the wrong one, or is meant to serve anyway.
-async fn faults(endpoint: &str, client: &Client) -> String {
-    let mut found = problems(client).await;
-    if found.iter().any(|problem| problem == metrics::STALLED) {
-        // The read may have waited for the end of the stall.
-        tokio::time::sleep(STATUS_DELAY).await;
-        found = problems(client).await;
-    }
-    for problem in
-        found.extract_if(.., |it| it == metrics::SLOW_DISK || metrics::is_disagreement(it))
-    {
-        eprintln!("Warning: {endpoint}: {problem}");
-    }
-    found.join("; ")
-}
-
-/// The problems that a member reports in `/metrics` or, if that page is not available, in its status.
-async fn problems(client: &Client) -> Vec<String> {
-    if let Some(page) = client.metrics().await.pop() {
-        let copy =
-            page.is_set("quorate_is_copy").then(|| quorate_state::CopyError::ReadOnly.to_string());
-        let others = [page.full_disk(), copy, page.disagreement()].into_iter().flatten();
-        return page.problems().into_iter().chain(others).collect();
-    }
+/// The errors in the status of a member that has no notices, but has just served a read.
+async fn status_errors(client: &Client) -> Vec<String> {
     // Ignore a failure, because etcd may refuse the call to users other than root.
     client.set_explains(false);
     let status = client.call(Repeat::Safe, &StatusRequest {}, |session, request| async move {
         MaintenanceClient::new(session.channel).status(request).await
     });
     let mut errors = status.await.unwrap_or_default().errors;
-    errors.retain(|error| {
-        metrics::FAULTS.contains(&error.as_str())
-            || metrics::is_full_disk(error)
-            || metrics::is_disagreement(error)
-            || error == metrics::HISTORY_FULL
-    });
+    errors.retain(|error| error != NO_LEADER);
     errors
 }
 

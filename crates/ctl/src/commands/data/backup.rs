@@ -8,7 +8,7 @@ use clap::{ArgMatches, Args, Subcommand};
 use crate::backup::args::RunArgs;
 use crate::backup::catalog::Catalog;
 use crate::backup::store::{Location, Store, blocking};
-use crate::backup::{plan, save};
+use crate::backup::{plan, record, save};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::restore::{backup as restore, verify};
@@ -29,6 +29,12 @@ enum BackupVerb {
         /// Directory of the backup, or s3://BUCKET/PREFIX
         #[arg(value_name = "URL")]
         location: PathBuf,
+    },
+    /// End the members' notice about backups that have stopped on purpose
+    Dismiss {
+        /// Only this backup, even if it has not been reported yet
+        #[arg(value_name = "URL")]
+        location: Option<PathBuf>,
     },
     /// Restore into a temporary directory, and compare hashes
     Verify(verify::VerifyArgs),
@@ -63,6 +69,7 @@ pub(crate) async fn run(
             let catalog = blocking(move || Catalog::read_existing(&store)).await?;
             Ok(plan::describe(&catalog, is_json, out)?)
         }
+        BackupVerb::Dismiss { location } => record::dismiss(location.as_deref(), flags, out).await,
         BackupVerb::Verify(args) => verify::run(args, is_json, out).await,
         BackupVerb::Restore(args) => restore::restore(args, is_json, out).await,
     }

@@ -20,28 +20,29 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::{join_all, join3};
 use quorate_proto::etcdserverpb::Member;
+use quorate_proto::quorate::operate::NoticesResponse;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::reading::{Answer, Reading};
 use self::screen::{ClusterState, Row};
-use crate::client::{Client, reader_and_format};
+use crate::client::{Client, notices, reader_and_format};
 use crate::commands::cluster::census::{self, Affiliation};
-use crate::commands::cluster::contact::{Contact, Found};
 use crate::commands::cluster::member;
 use crate::duration;
-use crate::error::{Error, NO_LEADER};
+use crate::error::Error;
 use crate::flags::{GlobalFlags, parse_uint};
 use crate::terminal::Keys;
 use crate::terminal::signals::Signals;
 
 /// Long help of `top`.
 pub(crate) const HELP: &str = "\
-Shows load, latency and problems of all members, until you press q.
+Shows load, latency and notices of all members, until you press q. A notice is what a member has seen that needs an \
+operator, with the next step.
 
 LATENCY is the time of a linearizable read, BEHIND the number of log entries that the member has not applied yet. \
 A member is `down` if its machine refuses the connection, and `unreachable` if this machine gets no status from it for \
 another reason; -w json has the role `down` for both. \
-A member is `diverged` if it has stopped serving because its data differs from that of the majority. \
+A member is `waiting` until it belongs to a cluster, and `diverged` if it has stopped serving because its data differs from that of the majority. \
 Without a terminal, and with -w json, it prints the state once and exits, unless --count is given. Release, rates, \
 watchers, memory and data directory come from /metrics; a dash means that the member does not serve that page to \
 clients. If members serve Redis, ZooKeeper or DynamoDB clients, a table shows which of them do. \
@@ -212,28 +213,20 @@ impl<'a> Top<'a> {
         Ok(())
     }
 
-    /// Says why those of `clients` wait that are no members.
-    async fn find_waiting(&self, clients: &[(String, Client)]) -> Vec<String> {
-        // The question needs no login.
-        let flags =
-            GlobalFlags { user: String::new(), dial_timeout: TIMEOUT, ..self.flags.clone() };
-        let ask = async |(endpoint, _): &(String, Client)| {
-            if self.members.values().any(|it| it.endpoint == *endpoint) {
-                return None;
-            }
-            let Found::Waiting(waiting) = Contact::new(endpoint, &flags).ok()?.describe().await
-            else {
-                return None;
-            };
-            Some(format!("{endpoint}: {}", waiting.reason))
-        };
-        join_all(clients.iter().map(ask)).await.into_iter().flatten().collect()
+    /// The notices of those of `clients` that are no members, and wait.
+    async fn find_waiting(&self, clients: &[(String, Client)]) -> Vec<NoticesResponse> {
+        let others = clients.iter().filter(|(endpoint, _)| !self.is_member(endpoint));
+        let found = join_all(others.map(|(_, client)| client.notices())).await;
+        found.into_iter().flatten().filter(|it| notices::has(Some(it), "waiting")).collect()
+    }
+
+    fn is_member(&self, endpoint: &str) -> bool {
+        self.members.values().any(|watched| watched.endpoint == endpoint)
     }
 
     /// Describes the clusters if the members and the given endpoints belong to several.
     async fn find_split(&self) -> Vec<String> {
-        let is_member = |endpoint: &str| self.members.values().any(|it| it.endpoint == endpoint);
-        let others = self.given.iter().filter(|(endpoint, _)| !is_member(endpoint));
+        let others = self.given.iter().filter(|(endpoint, _)| !self.is_member(endpoint));
         let members = self.members.values().map(|watched| &watched.client);
         let clients = members.chain(others.map(|(_, client)| client));
         let answers = clients.map(|client| Affiliation::read(client, TIMEOUT));
@@ -252,24 +245,19 @@ impl<'a> Top<'a> {
         };
         let newest = readings.iter().map(applied).max().unwrap_or_default();
         let mut state = ClusterState::default();
-        state.problems.extend(split.into_iter().chain(waiting));
-        state.problems.extend(failure.map(|error| error.to_string()));
-        let unstarted =
-            self.unstarted.iter().map(|url| format!("the member at {url} has not joined yet"));
-        state.problems.extend(unstarted);
-        let mut answers = readings.iter().flat_map(|reading| &reading.answer);
-        state.has_leader =
-            answers.any(|it| it.status.errors.iter().all(|error| error != NO_LEADER));
+        let members = readings.iter().filter_map(|reading| reading.notices.clone());
+        state.notices = notices::merged(members.chain(waiting));
+        state.problems.extend(split);
+        // Notices say more about both.
+        if state.notices.is_empty() {
+            state.problems.extend(failure.map(|error| error.to_string()));
+            let unstarted = |url| format!("the member at {url} has not joined yet");
+            state.problems.extend(self.unstarted.iter().map(unstarted));
+        }
         for (watched, reading) in self.members.values_mut().zip(readings) {
             let last = watched.last.as_ref();
             let row = Row::new(&watched.member, &watched.endpoint, &reading, last, newest);
-            if let Ok(answer) = &reading.answer {
-                state.take(
-                    &row.name,
-                    answer,
-                    last.and_then(|last| revisions_per_second(last, &reading)),
-                );
-            }
+            state.take(&row.name, &reading, last.and_then(|it| revisions_per_second(it, &reading)));
             if let Some(last) = last.filter(|_| state.writers.is_empty()) {
                 // Every member applies all writes, so one member's figures suffice.
                 state.writers = reading.writers_since(last);

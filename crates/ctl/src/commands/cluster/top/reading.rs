@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::join;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
+use quorate_proto::quorate::operate::NoticesResponse;
 
 use super::apis;
 use super::writers::{Totals, Writer};
 use crate::client::metrics::{self, INFO, MetricsPage};
 use crate::client::range::range;
-use crate::client::{Client, Repeat, now};
+use crate::client::{Client, Repeat, notices, now};
 use crate::error::Error;
 
 /// The result of reading a member.
@@ -19,6 +20,8 @@ pub(super) struct Reading {
     at: Instant,
     /// What the member reported, or why it did not respond.
     pub(super) answer: Result<Answer, String>,
+    /// `None` if the member did not respond, or is an etcd. A waiting member has notices, but no status.
+    pub(super) notices: Option<NoticesResponse>,
 }
 
 /// What a member reported.
@@ -53,10 +56,6 @@ pub(super) struct Metrics {
     pub(super) release: Option<String>,
     pub(super) name: Option<String>,
     pub(super) data_dir: Option<String>,
-    /// See [`MetricsPage::problems`].
-    pub(super) problems: Vec<String>,
-    /// See [`MetricsPage::disagreement`].
-    pub(super) disagreement: Option<String>,
     writes: Totals,
 }
 
@@ -73,14 +72,17 @@ impl Metrics {
             release: page.label(INFO, "release"),
             name: page.label(INFO, "name"),
             data_dir: page.label(INFO, "data_dir"),
-            problems: page.problems(),
-            disagreement: page.disagreement(),
             writes: Totals::of(page),
         }
     }
 }
 
 impl Reading {
+    /// Whether the member has a notice of this kind.
+    pub(super) fn has(&self, kind: &str) -> bool {
+        notices::has(self.notices.as_ref(), kind)
+    }
+
     /// The writers that were active since `last`, no matter which member they wrote through.
     pub(super) fn writers_since(&self, last: &Reading) -> Vec<Writer> {
         let (Ok(now), Ok(before)) = (&self.answer, &last.answer) else { return Vec::new() };
@@ -126,15 +128,19 @@ pub(super) async fn read(client: &Client) -> Reading {
         Err(error) => {
             let reason = client.failures_since(asked).pop().map(|failure| failure.reason);
             let reason = reason.unwrap_or_else(|| error.to_string());
-            return Reading { at: asked, answer: Err(reason) };
+            let notices = client.notices_of_endpoint(false).await;
+            return Reading { at: asked, answer: Err(reason), notices };
         }
     };
     let at = now();
+    let is_logged_in = !metrics::is_without_login(&status);
+    let notices = client.notices_of_endpoint(is_logged_in).await;
     let timed = async {
         // The read would be refused until it times out.
-        if metrics::is_without_login(&status) || metrics::is_taken_out(&status) {
+        if !is_logged_in || notices::has(notices.as_ref(), "diverged") {
             return None;
         }
+        let at = now();
         let request = RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
         match range(client, &request, false).await {
             // PermissionDenied counts as success: permissions are checked after the majority has confirmed the read.
@@ -147,16 +153,14 @@ pub(super) async fn read(client: &Client) -> Reading {
     };
     let page = async {
         // Only the names of the writers need the login, so read the page without it if it fails.
-        if !metrics::is_without_login(&status)
-            && let Some(page) = client.metrics_by_user().await
-        {
+        if is_logged_in && let Some(page) = client.metrics_by_user().await {
             return Some(page);
         }
         client.page("/metrics").await.ok().map(MetricsPage)
     };
     let (latency, page) = join(timed, page).await;
     let metrics = page.map(|page| Metrics::of(&page)).unwrap_or_default();
-    Reading { at, answer: Ok(Answer { status, latency, metrics }) }
+    Reading { at, answer: Ok(Answer { status, latency, metrics }), notices }
 }
 
 #[cfg(test)]
@@ -172,9 +176,6 @@ grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Range\"} 1.5e+01
 grpc_server_handled_total_of_others 100
 quorate_zookeeper_requests_total 3
 quorate_is_replica 1
-quorate_health_problem{reason=\"slow_disk\"} 1
-quorate_health_problem{reason=\"joining\"} 0
-quorate_health_problem{reason=\"stalled\"} 1
 process_resident_memory_bytes 3.5942400e+07
 quorate_memory_limit_bytes 1e+08
 quorate_feature_level 8
@@ -191,8 +192,6 @@ quorate_member_info{release=\"0.9.0\",name=\"m1\",data_dir=\"/a \\\"b\\\"\"} 1
             release: Some("0.9.0".to_owned()),
             name: Some("m1".to_owned()),
             data_dir: Some("/a \"b\"".to_owned()),
-            problems: [metrics::STALLED, metrics::SLOW_DISK].map(str::to_owned).into(),
-            disagreement: None,
             writes: Totals::default(),
         };
         assert_eq!(Metrics::of(&MetricsPage(page.to_owned())), expected);

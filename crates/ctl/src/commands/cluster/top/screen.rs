@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use quorate_base::notices::Reported;
 use quorate_proto::etcdserverpb::Member;
 use rustix::termios::tcgetwinsize;
 use serde_json::{Value, json};
@@ -9,8 +10,6 @@ use serde_json::{Value, json};
 use super::apis;
 use super::reading::{Answer, Reading};
 use super::writers::{self, Writer};
-use crate::client::metrics::{DIVERGED, FAULTS, is_taken_out};
-use crate::error::NO_LEADER;
 use crate::go;
 use crate::print::aligned;
 use crate::terminal::paint::{self, Paint};
@@ -37,12 +36,11 @@ const LEAVE: &[u8] = b"\x1b[?25h\x1b[?1049l";
 /// The state of all members at one moment.
 #[derive(Default)]
 pub(super) struct ClusterState {
-    /// Whether any member has a leader.
-    pub(super) has_leader: bool,
     cluster: u64,
     revision: i64,
     revisions_per_second: Option<f64>,
-    /// Alarms and other problems that members report.
+    pub(super) notices: Vec<Reported>,
+    /// What no member can know, and the errors of members without notices.
     pub(super) problems: Vec<String>,
     pub(super) rows: Vec<Row>,
     pub(super) writers: Vec<Writer>,
@@ -56,6 +54,7 @@ pub(super) struct Row {
     peer_urls: String,
     role: &'static str,
     is_taken_out: bool,
+    is_waiting: bool,
     /// The version of etcd whose API the member implements.
     version: String,
     /// Quorate's release; empty for an etcd member.
@@ -92,6 +91,7 @@ impl Row {
         // Fall back to the name in `/metrics`: without a login there is no list of members.
         let name = Some(member.name.clone()).filter(|name| !name.is_empty());
         let name = name.or_else(|| metrics?.name.clone());
+        let name = name.or_else(|| Some(reading.notices.as_ref()?.name.clone()));
         let name = name.unwrap_or_else(|| endpoint.trim_start_matches("http://").to_owned());
         let rate = last.and_then(|last| reading.rate_since(last, |it: &Answer| it.metrics.calls));
         Row {
@@ -106,7 +106,8 @@ impl Row {
                 Some(status) if status.is_learner => "learner",
                 Some(_) => "follower",
             },
-            is_taken_out: status.is_some_and(is_taken_out),
+            is_taken_out: reading.has("diverged"),
+            is_waiting: status.is_none() && reading.has("waiting"),
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
             release: metrics.and_then(|metrics| metrics.release.clone()).unwrap_or_default(),
             data_dir: metrics.and_then(|metrics| metrics.data_dir.clone()).unwrap_or_default(),
@@ -124,18 +125,25 @@ impl Row {
         }
     }
 
+    fn is_silent(&self) -> bool {
+        !self.error.is_empty() && !self.is_waiting
+    }
+
     /// Whether all that is known is that this machine gets no response. A refused connection shows more: the member's
     /// machine has responded, and nothing listens there.
     fn is_unreachable(&self) -> bool {
-        !self.error.is_empty() && !self.error.to_lowercase().contains("connection refused")
+        self.is_silent() && !self.error.to_lowercase().contains("connection refused")
     }
 
-    /// The role in tables. JSON has neither `unreachable` nor `diverged`, because scripts rely on its roles.
+    /// The role in tables. JSON has only `role`, because scripts rely on its values.
     fn shown_role(&self) -> String {
-        if self.is_unreachable() {
-            return "unreachable".to_owned();
+        match self {
+            _ if self.is_unreachable() => "unreachable",
+            Row { is_waiting: true, .. } => "waiting",
+            Row { is_taken_out: true, .. } => "diverged",
+            _ => self.role,
         }
-        if self.is_taken_out { "diverged" } else { self.role }.to_owned()
+        .to_owned()
     }
 
     fn load_cells(&self) -> Vec<String> {
@@ -208,9 +216,14 @@ fn rounded(number: f64) -> f64 {
 impl ClusterState {
     /// Adds what the member `name` reports. The highest revision that any member reports is shown as the
     /// cluster's revision. That of a member that is taken out does not count.
-    pub(super) fn take(&mut self, name: &str, answer: &Answer, revisions_per_second: Option<f64>) {
-        let is_taken_out = is_taken_out(&answer.status);
-        let is_newest = !is_taken_out && answer.revision() >= self.revision;
+    pub(super) fn take(
+        &mut self,
+        name: &str,
+        reading: &Reading,
+        revisions_per_second: Option<f64>,
+    ) {
+        let Ok(answer) = &reading.answer else { return };
+        let is_newest = !reading.has("diverged") && answer.revision() >= self.revision;
         if is_newest || self.cluster == 0 {
             self.cluster = answer.status.header.map_or(0, |header| header.cluster_id);
         }
@@ -218,35 +231,28 @@ impl ClusterState {
             self.revision = answer.revision();
             self.revisions_per_second = revisions_per_second;
         }
-        let named = |problem: &String| format!("{name}: {problem}");
-        let errors = answer.status.errors.iter();
-        let is_own = |error: &str| FAULTS.contains(&error) || error == NO_LEADER && self.has_leader;
-        let errors = errors.map(|it| if is_own(it) { named(it) } else { it.clone() });
-        // The status has this problem already, with its remedy.
-        let problems =
-            answer.metrics.problems.iter().filter(|it| !(is_taken_out && *it == DIVERGED));
-        let disagreement = answer.metrics.disagreement.clone();
-        for problem in disagreement.into_iter().chain(errors).chain(problems.map(named)) {
-            if !self.problems.contains(&problem) {
-                self.problems.push(problem);
-            }
+        if reading.notices.is_none() {
+            self.problems.extend(answer.status.errors.iter().map(|it| format!("{name}: {it}")));
         }
     }
 
     pub(super) fn to_json(&self) -> Value {
+        let notices = self.notices.iter().map(Reported::to_string);
         json!({
             "cluster_id": format!("{:x}", self.cluster),
             "revision": self.revision,
             "revisions_per_second": self.revisions_per_second.map(rounded),
-            "problems": self.problems,
+            "problems": Vec::from_iter(self.problems.iter().cloned().chain(notices)),
+            "notices": self.notices,
             "members": self.rows.iter().map(Row::to_json).collect::<Vec<_>>(),
             "writers": self.writers.iter().map(Writer::to_json).collect::<Vec<_>>(),
         })
     }
 
-    /// All lines as plain text, each with the colour in which it is to be printed.
-    fn lines(&self, is_screen: bool) -> Vec<(Option<Paint>, String)> {
-        let answering = self.rows.iter().filter(|row| row.error.is_empty()).count();
+    /// All lines as plain text, each with the colour in which it is to be printed. A pipe has no `columns`.
+    fn lines(&self, columns: Option<usize>) -> Vec<(Option<Paint>, String)> {
+        let is_screen = columns.is_some();
+        let answering = self.rows.iter().filter(|row| !row.is_silent()).count();
         let rate = self.revisions_per_second.map(|rate| format!(" (+{rate:.0}/s)"));
         let head = format!(
             "cluster {:x}  revision {}{}  {answering} of {} members answer",
@@ -260,9 +266,7 @@ impl ClusterState {
         {
             lines.push((None, format!("feature level {level}")));
         }
-        for problem in &self.problems {
-            lines.push((Some(Paint::Bad), format!("problem: {problem}")));
-        }
+        lines.extend(self.problem_lines(columns));
         let table = if is_screen {
             let cells: Vec<_> = self.rows.iter().map(Row::load_cells).collect();
             aligned(&LOAD_COLUMNS, &cells, &[0, 1, 2])
@@ -271,7 +275,7 @@ impl ClusterState {
             aligned(&PIPE_COLUMNS, &cells, &[0, 1, 2, 3])
         };
         self.add_table(table, &mut lines);
-        for row in self.rows.iter().filter(|row| !row.error.is_empty()) {
+        for row in self.rows.iter().filter(|row| row.is_silent()) {
             let text = format!("{} does not answer: {}", row.endpoint, row.error);
             lines.push((Some(Paint::Bad), text));
         }
@@ -285,6 +289,21 @@ impl ClusterState {
         }
         if is_screen && !self.writers.is_empty() {
             add_plain_table(writers::table(&self.writers), &mut lines);
+        }
+        lines
+    }
+
+    /// The problems and notices. On a screen, they are wrapped, so that no remedy is cut off.
+    fn problem_lines(&self, columns: Option<usize>) -> Vec<(Option<Paint>, String)> {
+        let problems = self.problems.iter().map(|it| (Paint::Bad, format!("problem: {it}")));
+        let notices = self.notices.iter().map(|it| match it.notice.is_critical {
+            true => (Paint::Bad, format!("problem: {it}")),
+            false => (Paint::Strong, format!("warning: {it}")),
+        });
+        let mut lines = Vec::new();
+        for (paint, text) in problems.chain(notices) {
+            let wrapped = wrap(&text, columns.unwrap_or(usize::MAX));
+            lines.extend(wrapped.into_iter().map(|line| (Some(paint), line)));
         }
         lines
     }
@@ -310,6 +329,21 @@ impl ClusterState {
         let paints = self.rows.iter().map(|row| is_bad(row).then_some(Paint::Bad));
         lines.extend([Some(Paint::Faint)].into_iter().chain(paints).zip(table));
     }
+}
+
+/// Breaks `text` at spaces into lines of `columns` characters, and indents all but the first.
+fn wrap(text: &str, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < columns => {
+                line.extend([" ", word]);
+            }
+            Some(_) => lines.push(format!("  {word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines
 }
 
 /// Adds an empty line and `table`, whose first line has the headings. Adds nothing if the table is empty.
@@ -342,14 +376,14 @@ impl<'a> Canvas<'a> {
 
     pub(super) fn draw(&mut self, state: &ClusterState) -> io::Result<()> {
         if !self.is_screen {
-            state.lines(false).iter().try_for_each(|(_, line)| writeln!(self.out, "{line}"))?;
+            state.lines(None).iter().try_for_each(|(_, line)| writeln!(self.out, "{line}"))?;
             return self.out.flush();
         }
         let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
         self.out.write_all(b"\x1b[H")?;
         let is_painted = paint::is_wanted();
-        let mut lines = state.lines(true);
+        let mut lines = state.lines(Some(columns.into()));
         // The last row stays empty, or the screen would scroll.
         lines.truncate(usize::from(rows.saturating_sub(3)));
         lines.extend([(None, String::new()), (Some(Paint::Faint), "q quits".to_owned())]);
@@ -375,44 +409,23 @@ impl Drop for Canvas<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::etcdserverpb::{ResponseHeader, StatusResponse};
+    use quorate_base::notices::Notice;
 
     use super::*;
-    use crate::commands::cluster::top::reading::Metrics;
 
-    const DISAGREEMENT: &str = "the data of m3 differs from the majority's (last equal at index 7)";
-
-    fn answer(revision: i64, errors: &[&str]) -> Answer {
-        let status = StatusResponse {
-            header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
-            errors: errors.iter().map(ToString::to_string).collect(),
-            ..StatusResponse::default()
+    #[test]
+    fn notice_is_whole_in_every_output() {
+        let notice = Notice {
+            text: "the disk is slow".to_owned(),
+            remedy: "Look for competing programs".to_owned(),
+            ..Notice::default()
         };
-        let mut metrics = Metrics::default();
-        metrics.disagreement = Some(DISAGREEMENT.to_owned());
-        Answer { status, latency: None, metrics }
-    }
-
-    #[test]
-    fn disagreement_when_only_healthy_members_respond_is_in_every_output() {
-        let mut state = ClusterState::default();
-        state.take("m1", &answer(5, &[]), None);
-        state.take("m2", &answer(5, &[]), None);
-        assert_eq!(state.to_json()["problems"], json!([DISAGREEMENT]));
-        for is_screen in [false, true] {
-            assert_eq!(state.lines(is_screen)[1].1, format!("problem: {DISAGREEMENT}"));
-        }
-    }
-
-    #[test]
-    fn member_that_is_taken_out_is_reported_once_and_sets_no_revision() {
-        let reason = format!("m3: {DIVERGED}, so it serves no data");
-        let mut taken_out = answer(9, &[&reason, DISAGREEMENT]);
-        taken_out.metrics.problems.push(DIVERGED.to_owned());
-        let mut state = ClusterState::default();
-        state.take("m3", &taken_out, None);
-        state.take("m1", &answer(5, &[]), None);
-        assert_eq!(state.problems, [DISAGREEMENT, &reason]);
-        assert_eq!(state.revision, 5);
+        let notices = vec![Reported { members: vec!["m1".to_owned()], notice }];
+        let state = ClusterState { notices, ..ClusterState::default() };
+        let line = "m1: the disk is slow. Look for competing programs";
+        assert_eq!(state.to_json()["problems"], json!([line]));
+        assert_eq!(state.lines(None)[1].1, format!("warning: {line}"));
+        let wrapped = Vec::from_iter(state.problem_lines(Some(30)).into_iter().map(|it| it.1));
+        assert_eq!(wrapped, ["warning: m1: the disk is slow.", "  Look for competing programs"]);
     }
 }
