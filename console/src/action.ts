@@ -1,6 +1,7 @@
 /** Something that the user has asked for: it is sent once, and its outcome is always shown. */
 import { signal } from "@preact/signals";
 import { isRefusal, messageOf } from "./api";
+import { onOtherUser } from "./cluster";
 import { sentence } from "./format";
 import { ask, type Question } from "./question";
 
@@ -49,6 +50,10 @@ function outcomeOf(error: unknown, { isHarmless }: Task): Outcome {
 /** The actions whose views are gone, and whose outcomes the user may not have seen. */
 export const orphans = signal<Action[]>([]);
 
+onOtherUser(() => {
+  orphans.value = [];
+});
+
 /** The number of actions that are under way and may change data. */
 export const writesUnderWay = signal(0);
 
@@ -59,9 +64,11 @@ export class Action {
   readonly outcome = signal(IDLE);
   /** The name of the last task. */
   name = "";
-  private isWrite = false;
+  /** Whether the last task may change data. */
+  isWrite = false;
   private endedAt = 0;
-  private isDetached = false;
+  /** Whether the view of the action is gone. */
+  isDetached = false;
 
   get isBusy(): boolean {
     return this.outcome.value.state === "busy";
@@ -103,11 +110,21 @@ export class Action {
     }
   }
 
+  /** Called when a view shows the action. */
+  attach(): void {
+    this.isDetached = false;
+    this.leaveOrphans();
+  }
+
+  leaveOrphans(): void {
+    orphans.value = orphans.peek().filter((it) => it !== this);
+  }
+
   /** Clears the outcome, which would be mistaken for that of the user's next step. */
   dismiss(): void {
     if (!this.isBusy) {
       this.outcome.value = IDLE;
-      orphans.value = orphans.value.filter((it) => it !== this);
+      this.leaveOrphans();
     }
   }
 }

@@ -72,8 +72,17 @@ async function request<T>(path: string, init: RequestInit, timeoutMs: number): P
 
 export const get = <T>(path: string): Promise<T> => request(path, {}, TIMEOUT_MS);
 
-export const post = <T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> =>
-  request(path, { method: "POST", body: JSON.stringify(body) }, timeoutMs);
+/**
+ * A browser sends a request again if its connection breaks. The id lets the member recognise a repeated write, which
+ * would otherwise conflict with itself.
+ */
+export function post<T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Promise<T> {
+  // Unlike this, `randomUUID` is missing on pages without TLS.
+  const headers = {
+    "Grpc-Metadata-Quorate-Request-Id": crypto.getRandomValues(new Uint32Array(4)).join("-"),
+  };
+  return request(path, { method: "POST", headers, body: JSON.stringify(body) }, timeoutMs);
+}
 
 /** The beginning of a value that has `length` bytes. */
 export interface Excerpt {
@@ -211,13 +220,20 @@ export interface Change {
 /** Counts the changes that were made here, so that the page shows them at once. */
 export const changes = signal(0);
 
-/** Changes a key unless it has changed since it was read. Returns whether it was changed. */
-export async function change({ key, value, seen, keepsLease }: Change): Promise<boolean> {
+/** Why a change was not made. */
+export interface Conflict {
+  /** The key as it is now; undefined if it does not exist. */
+  theirs: Pair | undefined;
+}
+
+/** Changes a key, unless it has changed since it was read. */
+export async function change({ key, value, seen, keepsLease }: Change): Promise<Conflict | undefined> {
   const name = toBase64(key);
   const put = { key: name, value: toBase64(value ?? ("" as Bytes)), ignore_lease: keepsLease };
   const operation = value === undefined ? { request_delete_range: { key: name } } : { request_put: put };
   const compare = [{ key: name, target: "MOD", result: "EQUAL", mod_revision: String(seen) }];
-  const { succeeded = false } = await post<RawTxn>("v3/kv/txn", { compare, success: [operation] });
+  const failure = [{ request_range: { key: name } }];
+  const raw = await post<RawTxn>("v3/kv/txn", { compare, success: [operation], failure });
   changes.value += 1;
-  return succeeded;
+  return raw.succeeded ? undefined : { theirs: raw.responses?.[0]?.response_range?.kvs?.map(pair)[0] };
 }

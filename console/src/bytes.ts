@@ -70,11 +70,11 @@ export function lineParts(bytes: Bytes): (string | Mark)[] {
   return text === undefined ? splitBinary(bytes) : split(text, marksOf(text, "line"));
 }
 
+const joined = (parts: (string | Mark)[]): string =>
+  parts.map((part) => (typeof part === "string" ? part : part.sign)).join("");
+
 /** The bytes as text on one line. Different bytes give texts that look different. */
-export const readable = (bytes: Bytes): string =>
-  lineParts(bytes)
-    .map((part) => (typeof part === "string" ? part : part.sign))
-    .join("");
+export const readable = (bytes: Bytes): string => joined(lineParts(bytes));
 
 export const readableText = (text: string): string => readable(fromText(text));
 
@@ -82,15 +82,27 @@ export const readableText = (text: string): string => readable(fromText(text));
 const NAME_BYTES_MAX = 1024;
 const NAME_PART_BYTES = 100;
 
-/** Like `readable`, for a name that may have megabytes. */
-export function abbreviated(name: Bytes): string {
+/** A checksum of eight digits (FNV-1a). */
+function checksum(bytes: Bytes): string {
+  let sum = 0x811c9dc5;
+  for (let at = 0; at < bytes.length; at += 1) {
+    sum = Math.imul(sum ^ bytes.charCodeAt(at), 0x01000193);
+  }
+  return (sum >>> 0).toString(16).padStart(8, "0");
+}
+
+/** Like `lineParts`, for a name that may have megabytes. A checksum stands for its middle, where it may differ. */
+export function nameParts(name: Bytes): (string | Mark)[] {
   if (name.length <= NAME_BYTES_MAX) {
-    return readable(name);
+    return lineParts(name);
   }
   const start = wholeCharacters(name.slice(0, NAME_PART_BYTES) as Bytes);
   const end = name.slice(-NAME_PART_BYTES).replace(/^[\x80-\xbf]{1,3}/, "") as Bytes;
-  return `${readable(start)}…${readable(end)}`;
+  return [...lineParts(start), { character: "", sign: `…${checksum(name)}…` }, ...lineParts(end)];
 }
+
+/** Like `readable`, for a name that may have megabytes. */
+export const abbreviated = (name: Bytes): string => joined(nameParts(name));
 
 /** The first key after all keys that begin with `prefix`. */
 export function prefixEnd(prefix: Bytes): Bytes {
@@ -137,4 +149,10 @@ export function shellWord(key: Bytes): string {
     /[ -~]/.test(it) ? `\\${it}` : `\\x${hex(it.charCodeAt(0))}`,
   );
   return `$'${escaped}'`;
+}
+
+/** The command `quoratectl VERB KEY FLAGS…`. It is empty if the key has a zero byte, at which a shell would cut it. */
+export function keyCommand(verb: string, key: Bytes, ...flags: string[]): string {
+  const words = key.startsWith("-") ? [...flags, "--", shellWord(key)] : [shellWord(key), ...flags];
+  return key.includes("\0") ? "" : ["quoratectl", verb, ...words].join(" ");
 }

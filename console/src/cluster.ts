@@ -1,6 +1,7 @@
 /** The cluster, polled every two seconds from the member that serves this page. */
-import { computed, signal } from "@preact/signals";
+import { computed, effect, signal, untracked } from "@preact/signals";
 import { ApiError, get, needsLogin, sessions } from "./api";
+import { isStale, Loader } from "./loader";
 
 export interface Report {
   release: string;
@@ -47,7 +48,7 @@ export const POLL_MS = 2000;
 
 export const overview = signal<Overview | undefined>(undefined);
 
-/** The number of consecutive polls that failed. */
+/** The number of consecutive heartbeats that the member has not answered. */
 export const failures = signal(0);
 
 /** Whether the user has enabled editing. Until then, the page is read-only. */
@@ -63,33 +64,66 @@ export const ownMember = computed(() =>
 /** The user who is logged in: null without authentication, undefined before the first response. */
 export const user = computed(() => overview.value?.user);
 
-export const revision = computed(() => {
-  const members = overview.value?.members ?? [];
-  return Math.max(0, ...members.map((it) => figure(it, "etcd_debugging_mvcc_current_revision") ?? 0));
-});
+/** Calls `forget` whenever another user has logged in, who must not see what the previous one has left. */
+export function onOtherUser(forget: () => void): void {
+  let last: string | null | undefined;
+  user.subscribe((name) => {
+    if (name !== undefined && name !== last) {
+      last = name;
+      forget();
+    }
+  });
+}
+
+/** The revision of the member that serves this page. Another member's may be one that it does not have yet. */
+export const revision = computed(
+  () => (ownMember.value && figure(ownMember.value, "etcd_debugging_mvcc_current_revision")) ?? 0,
+);
 
 export async function poll(): Promise<void> {
   const session = sessions.peek();
   try {
     const found = await get<Overview>("cluster");
-    if (session !== sessions.peek()) {
-      return;
+    if (session === sessions.peek()) {
+      overview.value = found;
+      needsLogin.value = false;
     }
-    overview.value = found;
-    failures.value = 0;
-    needsLogin.value = false;
   } catch (error) {
-    // A 401 does not count as a failure: it shows that the member is reachable.
-    failures.value = error instanceof ApiError && error.status === 401 ? 0 : failures.value + 1;
+    // A 401 is no failure: it leads to the login form.
+    if (!(error instanceof ApiError && error.status === 401)) {
+      throw error;
+    }
   }
 }
 
-/** Polls the cluster until the page is closed, except while the page is hidden. */
-export async function watchCluster(): Promise<never> {
-  for (;;) {
-    if (!document.hidden) {
-      await poll();
+/** Together, these bound how long a member can hang unnoticed. */
+const HEARTBEAT_MS = 1000;
+const HEARTBEAT_TIMEOUT_MS = 2500;
+
+/** Asks for a file. Unlike a poll, which waits for all members, that is slow only if this member is. */
+async function beat(): Promise<void> {
+  const signal = AbortSignal.timeout(HEARTBEAT_TIMEOUT_MS);
+  const response = await fetch("icon.svg", { cache: "no-cache", signal }).catch(() => undefined);
+  failures.value = response?.ok ? 0 : failures.peek() + 1;
+}
+
+const heartbeats = new Loader(beat, HEARTBEAT_MS);
+
+export const polls = new Loader(poll, POLL_MS);
+
+/** Whether `overview` may be outdated, and with it everything else that the page shows. */
+export const isPageStale = computed(() => failures.value > 0 || isStale(polls.state.value));
+
+/** Polls the cluster until the page is closed. Calls `recovered` when the member responds again after an outage. */
+export function watchCluster(recovered: () => void): void {
+  heartbeats.restart();
+  polls.restart();
+  let wasDown = false;
+  effect(() => {
+    const isDown = failures.value > 0;
+    if (wasDown && !isDown) {
+      untracked(recovered);
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
+    wasDown = isDown;
+  });
 }

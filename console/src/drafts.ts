@@ -2,8 +2,8 @@
  * What the user has typed and not saved. Drafts are kept apart from their forms, so that they outlast a visit to
  * another key or page, and an expired session.
  */
-import { computed, effect, signal } from "@preact/signals";
-import { user } from "./cluster";
+import { computed, signal } from "@preact/signals";
+import { onOtherUser } from "./cluster";
 import { ask } from "./question";
 
 export interface Draft<Fields = unknown> {
@@ -45,11 +45,6 @@ export async function discardDrafts(ids = [...drafts.peek().keys()]): Promise<bo
   return true;
 }
 
-// Another user must not see the drafts.
-let owner: string | null | undefined;
-effect(() => {
-  if (user.value !== undefined && user.value !== owner) {
-    owner = user.value;
-    drafts.value = new Map();
-  }
+onOtherUser(() => {
+  drafts.value = new Map();
 });

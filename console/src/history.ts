@@ -1,7 +1,7 @@
 /** The history of a key or a range of keys: pages of revisions, with their times, authors and messages. */
-import { signal } from "@preact/signals";
-import { messageOf, type Pair, pair, post, type RawPair } from "./api";
+import { type Pair, pair, post, type RawPair } from "./api";
 import { type Bytes, readableText, toBase64 } from "./bytes";
+import { Loader } from "./loader";
 
 /** One key, or the keys from `key` to before `end`. */
 export interface Scope {
@@ -160,76 +160,46 @@ export function rollbackTarget(scope: Scope, revision: number, compactRevision: 
   return scope.end === undefined ? compactRevision : undefined;
 }
 
+/** A page of a history, and its place in it. */
+export interface Position {
+  page: Page;
+  /** For this page and each newer one but the first, the revision before which it begins. */
+  starts: number[];
+  /** The last change of the scope, whichever page is shown. */
+  newest: Revision | undefined;
+}
+
 /** One page of a history at a time. */
 export class History {
-  readonly page = signal<Page | undefined>(undefined);
-  /** The last change of the scope, whichever page is shown. */
-  readonly newest = signal<Revision | undefined>(undefined);
-  readonly error = signal("");
-  /** For the page that is shown and each newer one but the first, the revision before which it begins. */
-  readonly starts = signal<number[]>([]);
-  /** The requests run one after another, so that a late response cannot replace a newer one. */
-  private queue = Promise.resolve();
-  private isRefreshQueued = false;
+  readonly loader: Loader<Position> = new Loader(() =>
+    this.load(this.wanted, this.loader.state.peek().value),
+  );
+  /** The starts of the page that the user has asked for. */
+  private wanted: number[] = [];
 
   constructor(readonly scope: Scope) {}
 
-  /** Loads the page that is shown again if the scope has changed. */
-  refresh(): Promise<void> {
-    if (this.isRefreshQueued) {
-      return this.queue;
-    }
-    this.isRefreshQueued = true;
-    return this.enqueue(async () => {
-      this.isRefreshQueued = false;
-      const page = this.page.value;
-      if (page !== undefined) {
-        // Most revisions of a store change other keys, and one change is much less to send than a page.
-        const raw = await list(this.scope, 1);
-        const [newest] = grouped(raw);
-        const isCompacted = Number(raw.compact_revision ?? 0) !== page.compactRevision;
-        if (newest?.number === this.newest.value?.number && !isCompacted) {
-          return;
-        }
-        if (this.starts.value.length > 0) {
-          this.newest.value = newest;
-        }
-      }
-      await this.show(this.starts.value);
-    });
-  }
-
   older(): Promise<void> {
-    return this.enqueue(async () => {
-      const last = this.page.value?.revisions.at(-1);
-      if (last && this.page.value?.hasOlder) {
-        await this.show([...this.starts.value, last.number]);
-      }
-    });
+    const { page, starts = [] } = this.loader.state.peek().value ?? {};
+    const last = page?.revisions.at(-1);
+    this.wanted = last && page?.hasOlder ? [...starts, last.number] : starts;
+    return this.loader.restart();
   }
 
   newer(): Promise<void> {
-    return this.enqueue(() => this.show(this.starts.value.slice(0, -1)));
+    this.wanted = this.loader.state.peek().value?.starts.slice(0, -1) ?? [];
+    return this.loader.restart();
   }
 
-  private async show(starts: number[]): Promise<void> {
-    const page = await readPage(this.scope, starts.at(-1) ?? 0);
-    this.page.value = page;
-    this.starts.value = starts;
-    if (starts.length === 0) {
-      this.newest.value = page.revisions[0];
+  private async load(starts: number[], known: Position | undefined): Promise<Position> {
+    // Most revisions of a store change other keys, and one change is much less to send than a page.
+    const raw = known || starts.length > 0 ? await list(this.scope, 1) : {};
+    const [newest] = grouped(raw);
+    const isCompacted = Number(raw.compact_revision ?? 0) !== known?.page.compactRevision;
+    if (known?.starts === starts && newest?.number === known.newest?.number && !isCompacted) {
+      return known;
     }
-  }
-
-  private enqueue(load: () => Promise<void>): Promise<void> {
-    this.queue = this.queue.then(async () => {
-      try {
-        await load();
-        this.error.value = "";
-      } catch (error) {
-        this.error.value = messageOf(error);
-      }
-    });
-    return this.queue;
+    const page = await readPage(this.scope, starts.at(-1) ?? 0);
+    return { page, starts, newest: starts.length === 0 ? page.revisions[0] : newest };
   }
 }

@@ -1,15 +1,19 @@
-/** Watches the keys of a tree. If they change too fast, the tree is reloaded every few seconds instead. */
+/** Keeps a tree of keys current with a watch. Without one, the tree is reloaded every few seconds. */
 import { signal } from "@preact/signals";
+import { readableRoots } from "./access";
 import { pair } from "./api";
 import { toBase64 } from "./bytes";
-import type { KeyEvent, KeyTree } from "./tree";
+import { user } from "./cluster";
+import { after, Loader } from "./loader";
+import { type Folder, type KeyEvent, KeyTree } from "./tree";
 
-/** Whether changes are shown at once, every few seconds, or not at all because the member does not respond. */
-export const liveness = signal<"live" | "busy" | "off">("off");
+/** Whether changes are shown at once, or every few seconds because there are too many or the watch has failed. */
+export type Liveness = "live" | "busy" | "off";
 
 const BYTES_MAX_PER_SECOND = 1_000_000;
-/** The pause before the next watch. */
-const PAUSE_MS = { live: 0, busy: 5000, off: 1000 };
+
+/** The pause between the end of a watch and the reload. It is longer for a tree that takes long to load. */
+const PAUSE_MS = { busy: 5000, off: 1000 };
 
 interface Line {
   result?: {
@@ -59,14 +63,12 @@ export function creations(tree: KeyTree): string {
   return requests.join("\n");
 }
 
-/** Applies changes to `tree` until the watch ends. Returns whether to reload the tree before the next watch. */
-async function watch(tree: KeyTree, stop: AbortSignal): Promise<boolean> {
+/** Applies changes to `tree` until the watch ends, and returns why it has. */
+async function watch(tree: KeyTree, signal: AbortSignal, onLive: () => void): Promise<"busy" | "off"> {
   const wasRead = tree.revision !== 0;
-  const own = new AbortController();
-  const signal = AbortSignal.any([stop, own.signal]);
   const response = await fetch("api/v3/watch", { method: "POST", body: creations(tree), signal });
   if (!response.ok || response.body === null) {
-    return false;
+    return "off";
   }
   let [second, bytes] = [0, 0];
   for await (const { lines, length } of messages(response.body)) {
@@ -77,40 +79,60 @@ async function watch(tree: KeyTree, stop: AbortSignal): Promise<boolean> {
     const isLate = !wasRead && tree.revision !== 0 && lines.some((line) => line.result?.created);
     // The member canceled the watch, most likely because its start revision was compacted.
     const isOver = lines.some((line) => line.error !== undefined || line.result?.canceled);
-    if (isBusy || isLate || isOver) {
-      own.abort();
-      liveness.value = isBusy ? "busy" : "off";
-      return true;
+    if (isBusy || isLate || isOver || signal.aborted) {
+      return isBusy ? "busy" : "off";
     }
-    liveness.value = "live";
+    onLive();
     const events = eventsOf(lines);
     if (events.length > 0) {
       tree.apply(events);
     }
   }
-  return false;
+  return "off";
 }
 
-/**
- * Keeps `tree` current until `stop`. A watch continues where the last one ended. A hidden page watches nothing, because
- * browsers allow few connections to a host.
- */
-export async function keepCurrent(tree: KeyTree, stop: AbortSignal): Promise<void> {
-  while (!stop.aborted) {
-    const hidden = new AbortController();
-    const hide = () => document.hidden && hidden.abort();
-    document.addEventListener("visibilitychange", hide);
-    try {
-      if (!document.hidden && (await watch(tree, AbortSignal.any([stop, hidden.signal])))) {
-        await tree.refresh();
-      } else {
-        liveness.value = "off";
+const rangesOf = (roots: Folder[]): string => JSON.stringify(roots.map(({ start, end }) => [start, end]));
+
+/** The tree of the keys that the user may read. Each load is followed by a watch, and each watch by a load. */
+export class LiveTree {
+  readonly loader = new Loader((stop) => this.load(stop));
+  readonly liveness = signal<Liveness>("off");
+  private tree: KeyTree | undefined;
+
+  private async load(stop: AbortSignal): Promise<KeyTree> {
+    const begunAt = performance.now();
+    const roots = await readableRoots(user.peek() ?? null);
+    stop.throwIfAborted();
+    let tree = this.tree;
+    if (tree && rangesOf(tree.roots) === rangesOf(roots)) {
+      await tree.refresh(stop);
+    } else {
+      tree = new KeyTree(roots);
+      if (roots[0] && roots.length === 1) {
+        await tree.open(roots[0]);
       }
-    } catch {
-      // The member is unreachable, or the page is hidden. The loop tries again.
-      liveness.value = "off";
     }
-    document.removeEventListener("visibilitychange", hide);
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS[liveness.value]));
+    stop.throwIfAborted();
+    this.tree = tree;
+    if (roots.length > 0) {
+      this.follow(tree, performance.now() - begunAt, stop);
+    }
+    return tree;
+  }
+
+  /** A hidden page watches nothing, because browsers allow few connections to a host. */
+  private async follow(tree: KeyTree, loadMs: number, stop: AbortSignal): Promise<void> {
+    const own = new AbortController();
+    const signal = AbortSignal.any([stop, own.signal]);
+    const hide = () => document.hidden && own.abort();
+    document.addEventListener("visibilitychange", hide, { signal });
+    hide();
+    // If the member is unreachable, the next load reports it.
+    const end = await watch(tree, signal, () => (this.liveness.value = "live")).catch(() => "off" as const);
+    own.abort();
+    if (!stop.aborted) {
+      this.liveness.value = end;
+      after(Math.max(PAUSE_MS[end], 2 * loadMs), () => this.loader.restart(), stop);
+    }
   }
 }

@@ -19,17 +19,22 @@ export interface Loaded<T> {
 export const isStale = ({ error, isLate }: Loaded<unknown>): boolean => error !== undefined || isLate;
 
 const LATE_MS = 3000;
-const RETRY_MS = 2000;
 
-/** The pause after a successful poll is at least this multiple of its duration, which limits the member's load. */
-const PAUSE_FACTOR = 2;
+/** The pause before a load that has failed is tried again. */
+export const RETRY_MS = 2000;
 
-/** Runs `work` now or, in a hidden page, as soon as that is shown again. */
-function whenVisible(work: () => void, stop: AbortSignal): void {
-  if (globalThis.document?.hidden) {
-    document.addEventListener("visibilitychange", work, { once: true, signal: stop });
-  } else {
-    work();
+/** The pause between polls, in milliseconds. It may depend on how long the last one took. */
+export type Pause = number | ((tookMs: number) => number);
+
+/** Runs `work` after a pause, unless `stop` is aborted first. A hidden page waits until it is shown again. */
+export function after(pauseMs: number, work: () => void, stop: AbortSignal): void {
+  const whenVisible = () =>
+    globalThis.document?.hidden
+      ? document.addEventListener("visibilitychange", work, { once: true, signal: stop })
+      : work();
+  if (!stop.aborted) {
+    const timer = setTimeout(whenVisible, pauseMs);
+    stop.addEventListener("abort", () => clearTimeout(timer));
   }
 }
 
@@ -49,7 +54,7 @@ export class Loader<T> {
   /** With `everyMs`, the loader polls, except while the page is hidden. */
   constructor(
     private readonly load: (stop: AbortSignal) => Promise<T>,
-    private readonly everyMs?: number,
+    private readonly everyMs?: Pause,
   ) {}
 
   /** Loads now. The result of a load that is under way is discarded, so it cannot replace a newer one. */
@@ -71,8 +76,7 @@ export class Loader<T> {
     this.isLoading = false;
     const pauseMs = this.pauseMs(result.error, performance.now() - begunAt);
     if (pauseMs !== undefined) {
-      const timer = setTimeout(() => whenVisible(() => void this.restart(), stop), pauseMs);
-      stop.addEventListener("abort", () => clearTimeout(timer));
+      after(pauseMs, () => this.restart(), stop);
     }
     this.update({ ...result, isLate: false });
   }
@@ -100,7 +104,7 @@ export class Loader<T> {
     if (error !== undefined && !isRefusal(error)) {
       return RETRY_MS;
     }
-    return this.everyMs === undefined ? undefined : Math.max(this.everyMs, PAUSE_FACTOR * tookMs);
+    return typeof this.everyMs === "function" ? this.everyMs(tookMs) : this.everyMs;
   }
 
   private update(change: Partial<Loaded<T>>): void {

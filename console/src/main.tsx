@@ -3,7 +3,7 @@ import { type ComponentChildren, render } from "preact";
 import { useEffect } from "preact/hooks";
 import { needsLogin } from "./api";
 import { APIS } from "./apis";
-import { isEditing, overview, user, watchCluster } from "./cluster";
+import { isEditing, isPageStale, overview, user, watchCluster } from "./cluster";
 import type { Draft } from "./drafts";
 import { followCluster } from "./failover";
 import { view } from "./route";
@@ -13,8 +13,10 @@ import { CoordinationPage } from "./views/coordination";
 import { DynamoDbPage } from "./views/dynamodb";
 import { HealthView } from "./views/health";
 import { KeysPage } from "./views/keys";
+import { refreshes } from "./views/loading";
 import { LoginView } from "./views/login";
 import { Navigation } from "./views/navigation";
+import { Outage } from "./views/outage";
 import { OverviewPage } from "./views/overview";
 import { RedisPage } from "./views/redis";
 import { RolloutPage } from "./views/rollout";
@@ -55,11 +57,11 @@ function App() {
   const Page = PAGES.get(name) ?? OverviewPage;
   const api = APIS.find((it) => it.view === name);
   return (
-    <div class="frame">
+    <div class={isPageStale.value ? "frame outdated" : "frame"}>
       <Navigation current={name} />
       {/* The key discards what the previous user has read. */}
       <main key={user.value ?? ""}>
-        <HealthView isTitle={name === ""} />
+        {isPageStale.value ? <Outage isTitle={name === ""} /> : <HealthView isTitle={name === ""} />}
         {api ? (
           <ApiPage api={api}>
             <Page />
@@ -79,5 +81,5 @@ function App() {
 
 render(<App />, document.getElementById("app") as HTMLElement);
 guardPage();
-watchCluster();
+watchCluster(() => (refreshes.value += 1));
 followCluster();

@@ -13,7 +13,7 @@ export type Layout = "line" | "block";
 const SPACE_SIGN = "␣";
 
 /** The signs of white space in a block. */
-const BLOCK_SIGNS: Record<string, string> = { " ": SPACE_SIGN, "\t": "→", "\r": "␍", "\n": "↵" };
+const BLOCK_SIGNS: Record<string, string> = { " ": SPACE_SIGN, "\t": "→", "\r": "\\r", "\n": "↵" };
 
 /** Characters that are invisible, look like a space, or change the direction of the text after them. */
 const HIDDEN = String.raw`(?![ \n])[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]`;

@@ -28,6 +28,8 @@ export interface Page<Row> {
   rows: Row[];
   offset: number;
   isLoading: boolean;
+  /** Whether the rows are from before the last load, which has not replaced them. */
+  isOld: boolean;
   hasPrevious: boolean;
   hasNext: boolean;
 }
@@ -37,6 +39,7 @@ export class Pager<Row, Cursor> {
     rows: [],
     offset: 0,
     isLoading: true,
+    isOld: false,
     hasPrevious: false,
     hasNext: false,
   });
@@ -76,9 +79,15 @@ export class Pager<Row, Cursor> {
   private async read(stop: AbortSignal): Promise<true> {
     const start = this.starts.at(-1) as Start<Cursor>;
     let { cursor, skipped, offset } = start;
-    const page = { rows: [] as Row[], offset, hasPrevious: this.starts.length > 1, hasNext: false };
+    const page = {
+      rows: [] as Row[],
+      offset,
+      isOld: false,
+      hasPrevious: this.starts.length > 1,
+      hasNext: false,
+    };
     this.following = undefined;
-    this.page.value = { ...this.page.peek(), isLoading: true, hasNext: false };
+    this.page.value = { ...this.page.peek(), isLoading: true, isOld: true, hasNext: false };
     for (let requests = 1; ; requests += 1) {
       const part = await this.source(cursor).catch((error: unknown) => ({ error }));
       stop.throwIfAborted();
@@ -123,6 +132,9 @@ export function chained<Scope, Row, Cursor>(
   };
 }
 
+/** Browsers open six connections to a host. With all of them busy, the page would think that the member hangs. */
+const DESCRIBED_AT_ONCE = 2;
+
 /** A source for a list that is in memory. Only the rows of the requested page are passed to `describe`. */
 export function sliced<Item, Row>(
   all: () => Promise<Item[]>,
@@ -130,7 +142,10 @@ export function sliced<Item, Row>(
 ): Source<Row, number> {
   return async (first = 0) => {
     const [items, end] = [await all(), first + PAGE_ROWS];
-    const rows = await Promise.all(items.slice(first, end).map(describe));
+    const rows: Row[] = [];
+    for (let at = first; at < Math.min(end, items.length); at += DESCRIBED_AT_ONCE) {
+      rows.push(...(await Promise.all(items.slice(at, Math.min(end, at + DESCRIBED_AT_ONCE)).map(describe))));
+    }
     return { rows, next: end < items.length ? end : undefined };
   };
 }

@@ -1,9 +1,12 @@
 /** Rollbacks: a dry run first, and then exactly its changes, or none. */
-import { ApiError, changes, messageOf, post } from "./api";
+import { Failure } from "./action";
+import { ApiError, changes, isRefusal, messageOf, post } from "./api";
 import { type Bytes, fromBase64, prefixEnd } from "./bytes";
+import { sentence } from "./format";
 import { type KeyChange, keyChange, type RawEvent, rawScope, type Scope } from "./history";
+import { isSkippedReport } from "./rollout";
 
-/** The number of changed keys, and of leased ones, that are decoded and shown. The others are only counted. */
+/** The number of leased keys that are decoded and shown. The others are only counted. */
 export const KEYS_SHOWN_MAX = 100;
 
 /** Longer than for other calls, because a dry run may return 32 MiB. */
@@ -19,13 +22,17 @@ export interface Plan {
   seenRevision: number;
   count: number;
   counts: Record<KeyChange["kind"], number>;
-  /** The first changes in key order. */
+  /** In key order. */
   changes: KeyChange[];
   leasedCount: number;
   /** The first of the keys that differ, but are left alone because of a lease. */
   leasedKeys: Bytes[];
   /** The changed keys that a prefix without a slash matches outside its folder, such as `/app2/x` for `/app`. */
   siblings: Bytes[];
+  /** The number of reports that differ, but are left alone. */
+  reportCount: number;
+  /** All changes, if there are such reports. The member cannot leave them out, so the page then writes the others. */
+  events: RawEvent[] | undefined;
 }
 
 interface RawRollback {
@@ -69,7 +76,10 @@ export async function dryRun(scope: Scope, target: Target): Promise<Plan> {
   const revision = await revisionOf(scope, target);
   const request = { ...rawScope(scope), revision: String(revision), dry_run: true };
   const raw = await post<RawRollback>("v3/history/rollback", request, TIMEOUT_MS);
-  const { changes: events = [], leased_keys: leased = [] } = raw;
+  const isWanted = (key = "") => !isSkippedReport(scope.key, fromBase64(key));
+  const events = raw.changes?.filter((event) => isWanted(event.kv?.key)) ?? [];
+  const leased = raw.leased_keys?.filter(isWanted) ?? [];
+  const reportCount = (raw.changes?.length ?? 0) - events.length;
   const counts = { changed: 0, created: 0, deleted: 0 };
   for (const event of events) {
     counts[kindOf(event)] += 1;
@@ -79,15 +89,35 @@ export async function dryRun(scope: Scope, target: Target): Promise<Plan> {
     seenRevision: Number(raw.header?.revision),
     count: events.length,
     counts,
-    changes: events.slice(0, KEYS_SHOWN_MAX).map((event) => ({ ...keyChange(event), kind: kindOf(event) })),
+    changes: events.map((event) => ({ ...keyChange(event), kind: kindOf(event) })),
     leasedCount: leased.length,
     leasedKeys: leased.slice(0, KEYS_SHOWN_MAX).map(fromBase64),
     siblings: siblingsOf(scope, events),
+    reportCount,
+    events: reportCount > 0 ? events : undefined,
   };
+}
+
+/** Writes the changes of a dry run in one revision, unless one of their keys has changed since. */
+async function write(events: RawEvent[]): Promise<{ revision: number; count: number }> {
+  const keys = events.map(({ type, kv, prev_kv }) => ({
+    key: kv?.key,
+    ...(type === "DELETE" ? { delete: true } : { value: kv?.value }),
+    mod_revision: prev_kv?.mod_revision,
+  }));
+  const raw = await post<RawRollback & { succeeded?: boolean }>("v3/bulk/import", { keys }, TIMEOUT_MS);
+  if (!raw.succeeded) {
+    throw new ApiError(409, "a key has changed in the meantime");
+  }
+  changes.value += 1;
+  return { revision: Number(raw.header?.revision), count: events.length };
 }
 
 /** Applies `plan`, unless a key of `scope` has changed since. Returns the new revision and its number of keys. */
 export async function apply(scope: Scope, plan: Plan): Promise<{ revision: number; count: number }> {
+  if (plan.events) {
+    return write(plan.events);
+  }
   const revisions = { revision: String(plan.revision), seen_revision: String(plan.seenRevision) };
   const raw = await post<RawRollback>(
     "v3/history/rollback",
@@ -98,43 +128,39 @@ export async function apply(scope: Scope, plan: Plan): Promise<{ revision: numbe
   return { revision: Number(raw.header?.revision), count: Number(raw.changed ?? 0) };
 }
 
-export interface Failure {
-  text: string;
-  /** Whether another dry run may help. */
-  mayRetry: boolean;
+/**
+ * Whether `apply` has failed with `error` only because its work is done. Request ids do not apply to rollbacks, so one
+ * that the browser has sent twice conflicts with itself.
+ */
+export async function isAlreadyDone(scope: Scope, { revision }: Plan, error: unknown): Promise<boolean> {
+  return error instanceof ApiError && error.status === 409 && (await dryRun(scope, { revision })).count === 0;
 }
 
 /** The server's refusals. They are recognised by their texts, because most of them share a status. */
-const REFUSALS: (Failure & { pattern: RegExp })[] = [
+const REFUSALS: { pattern: RegExp; text: string }[] = [
   {
     pattern: /changed in the meantime/,
     text: "Another client has changed a key since this review. Nothing was rolled back.",
-    mayRetry: true,
   },
   {
-    pattern: /rollback is too large/,
+    pattern: /(rollback|import) is too large/,
     text: "The rollback is too large for one revision. Nothing was rolled back. Choose a narrower prefix.",
-    mayRetry: false,
   },
   {
     pattern: /revision at that time is unknown/,
     text: "The state at that time is unknown: it was compacted, or written before times were recorded.",
-    mayRetry: false,
   },
   {
     pattern: /revision has been compacted/,
     text: "That revision was compacted, so its values are gone. Choose a later one.",
-    mayRetry: false,
   },
   {
     pattern: /was purged/,
     text: "The history of a key was purged. quoratectl rollback --skip-purged restores the other keys.",
-    mayRetry: false,
   },
   {
     pattern: /permission denied/,
     text: "Permission denied: you need to be allowed to read all of these keys, and to write each one that changes.",
-    mayRetry: false,
   },
 ];
 
@@ -142,12 +168,8 @@ const REFUSALS: (Failure & { pattern: RegExp })[] = [
 export function failure(error: unknown, wasApplying: boolean): Failure {
   const message = messageOf(error);
   const known = REFUSALS.find(({ pattern }) => pattern.test(message));
-  if (known) {
-    return { text: known.text, mayRetry: known.mayRetry };
+  if (wasApplying && !isRefusal(error)) {
+    return new Failure("unknown", `The rollback may or may not have been applied. ${sentence(message)}`);
   }
-  const isRefused = error instanceof ApiError && error.status < 500 && error.status !== 408;
-  if (wasApplying && !isRefused) {
-    return { text: `The rollback may or may not have been applied: ${message}`, mayRetry: true };
-  }
-  return { text: `Nothing was rolled back: ${message}`, mayRetry: true };
+  return new Failure("refused", known?.text ?? `Nothing was rolled back. ${sentence(message)}`);
 }

@@ -4,11 +4,18 @@
  */
 import { grantsOf, namesBelow } from "./access";
 import { ApiError, type Pair, range } from "./api";
-import { type Bytes, fromText, OPEN_END, prefixEnd, shellWord, toText } from "./bytes";
+import { type Bytes, fromText, keyCommand, OPEN_END, prefixEnd, shellWord, toText } from "./bytes";
 
 const ROOT = "quorate-reports:" as Bytes;
 const PAGE_KEYS = 2000;
 const ERROR_LENGTH_MAX = 1024;
+
+/**
+ * Whether an export or a rollback of the range from `start` leaves out `key`. Reports describe running machines, so
+ * they are included only if the range names them.
+ */
+export const isSkippedReport = (start: Bytes, key: Bytes): boolean =>
+  key.startsWith(ROOT) && !start.startsWith(ROOT);
 
 /** In the order of the list. The status is unknown if the user may not read the settings. */
 export const STATUSES = ["rejected", "gone", "behind", "unknown", "current"] as const;
@@ -231,6 +238,5 @@ export async function followedPrefixes(user: string | null, changed: Bytes[]): P
 /** The command that shows the rollout of `prefix`, or that gives up on the machine `givenUp`. */
 export function rolloutCommand(prefix: Bytes, givenUp?: Bytes): string {
   const flags = givenUp === undefined ? [] : [`--give-up=${shellWord(givenUp)}`];
-  const words = prefix.startsWith("-") ? [...flags, "--", shellWord(prefix)] : [shellWord(prefix), ...flags];
-  return `quoratectl rollout ${words.join(" ")}`;
+  return keyCommand("rollout", prefix, ...flags);
 }

@@ -5,8 +5,8 @@
  * applied to the loaded entries. Revisions show which changes an entry already includes.
  */
 import { signal } from "@preact/signals";
-import { type Pair, type Range, type RangeRequest, range, ranges } from "./api";
-import { abbreviated, type Bytes, OPEN_END, prefixEnd } from "./bytes";
+import { isRefusal, messageOf, type Pair, type Range, type RangeRequest, range, ranges } from "./api";
+import { abbreviated, type Bytes, EMPTY, OPEN_END, prefixEnd } from "./bytes";
 
 export interface Key {
   kind: "key";
@@ -30,7 +30,8 @@ export interface Folder {
   next: Bytes | undefined;
   isOpen: boolean;
   isLoading: boolean;
-  error: string;
+  /** Why the last page could not be loaded. */
+  error: { text: string; mayPass: boolean } | undefined;
   changedAt: number;
 }
 
@@ -72,7 +73,7 @@ export function folder(path: Bytes, start = path, end = prefixEnd(path)): Folder
     next: start,
     isOpen: false,
     isLoading: false,
-    error: "",
+    error: undefined,
     changedAt: 0,
   };
 }
@@ -109,6 +110,8 @@ export class KeyTree {
   revision = 0;
   /** For each page that is being loaded, the changes that have arrived since. */
   private readonly missed = new Set<KeyEvent[]>();
+
+  private refreshes = 0;
 
   constructor(
     readonly roots: Folder[],
@@ -160,18 +163,22 @@ export class KeyTree {
       return;
     }
     target.isLoading = true;
-    target.error = "";
+    target.error = undefined;
     this.touch();
     const from = target.next;
+    const refreshes = this.refreshes;
     const missed: KeyEvent[] = [];
     this.missed.add(missed);
     try {
       const found = await this.page(target, from, PAGE_ENTRIES);
-      target.entries = [...(target.entries ?? []), ...found.entries];
-      target.next = found.next;
-      this.catchUp(target, from, missed);
+      // After a refresh, the page may be older than the entries, or no longer continue them.
+      if (refreshes === this.refreshes && from === target.next) {
+        target.entries = [...(target.entries ?? []), ...found.entries];
+        target.next = found.next;
+        this.catchUp(target, from, missed);
+      }
     } catch (error) {
-      target.error = error instanceof Error ? error.message : String(error);
+      target.error = { text: messageOf(error), mayPass: !isRefusal(error) };
     }
     this.missed.delete(missed);
     target.isLoading = false;
@@ -236,54 +243,60 @@ export class KeyTree {
         it.keys = found[index]?.count;
         it.countedAt = found[index]?.revision ?? 0;
       });
-    } catch {
-      // The tree is usable without the numbers.
+    } catch (error) {
+      // Without its number, a folder would stay after its last key is deleted. So only a refusal is accepted.
+      if (!isRefusal(error)) {
+        throw error;
+      }
     }
   }
 
-  /** Reloads the first page of each open folder. In most folders, that is all that is visible. */
-  async refresh(): Promise<void> {
-    const known = this.revision;
+  /** Reads all entries again that are loaded in open folders. No watch may be applying changes meanwhile. */
+  async refresh(stop?: AbortSignal): Promise<void> {
+    this.refreshes += 1;
     this.revision = 0;
-    const reload = async (target: Folder): Promise<void> => {
-      const old = target.entries;
-      if (!target.isOpen || old === undefined) {
-        target.entries = undefined;
-        target.next = target.start;
-        return;
-      }
-      const found = await this.page(target, target.start, PAGE_ENTRIES);
-      const known = new Map(old.map((entry) => [entry.path, entry]));
-      const now = performance.now();
-      target.entries = found.entries.map((entry) => {
-        const before = known.get(entry.path);
-        if (entry.kind === "folder" && before?.kind === "folder") {
-          const changedAt = before.keys === entry.keys ? before.changedAt : now;
-          return Object.assign(before, { keys: entry.keys, countedAt: entry.countedAt, changedAt });
-        }
-        const isNew = before?.kind !== "key" || before.modRevision !== (entry as Key).modRevision;
-        return { ...entry, changedAt: isNew ? now : before.changedAt };
-      });
-      const { next } = found;
-      const rest = next === undefined ? [] : old.filter((entry) => entry.path >= next);
-      target.entries.push(...rest);
-      target.next = rest.length > 0 ? target.next : next;
-      for (const entry of target.entries) {
-        if (entry.kind === "folder") {
-          await reload(entry);
-        }
-      }
-    };
     try {
       for (const root of this.roots) {
-        await reload(root);
+        await this.reload(root, stop);
       }
-    } catch (error) {
-      // Restore the revision, or the next watch would begin too late and miss changes.
-      this.revision = known;
-      throw error;
+    } finally {
+      this.touch();
     }
-    this.touch();
+  }
+
+  private async reload(target: Folder, stop: AbortSignal | undefined): Promise<void> {
+    const old = target.entries;
+    target.error = undefined;
+    if (!target.isOpen || old === undefined) {
+      target.entries = undefined;
+      target.next = target.start;
+      return;
+    }
+    let entries: Entry[] = [];
+    let next: Bytes | undefined = target.start;
+    do {
+      const found = await this.page(target, next, PAGE_ENTRIES);
+      stop?.throwIfAborted();
+      entries = entries.concat(found.entries);
+      next = found.next;
+    } while (next !== undefined && entries.length < old.length);
+    const known = new Map(old.map((entry) => [entry.path, entry]));
+    const now = performance.now();
+    target.next = next;
+    target.entries = entries.map((entry) => {
+      const before = known.get(entry.path);
+      if (entry.kind === "folder" && before?.kind === "folder") {
+        const changedAt = before.keys === entry.keys ? before.changedAt : now;
+        return Object.assign(before, { keys: entry.keys, countedAt: entry.countedAt, changedAt });
+      }
+      const isNew = before?.kind !== "key" || before.modRevision !== (entry as Key).modRevision;
+      return { ...entry, changedAt: isNew ? now : before.changedAt };
+    });
+    for (const entry of target.entries) {
+      if (entry.kind === "folder") {
+        await this.reload(entry, stop);
+      }
+    }
   }
 
   /** Applies the changes that a watch reports, in their order. */
@@ -384,6 +397,18 @@ export function prefixName(entry: Entry, parent: Folder | undefined): string {
   return isSingle
     ? abbreviated(start)
     : `${abbreviated(start)} to ${end === OPEN_END ? "the end" : abbreviated(end)}`;
+}
+
+/** The prefix that exactly the keys of a range have; undefined if there is none. */
+export function prefixOf(start: Bytes, end: Bytes): Bytes | undefined {
+  if (start === "\0" && end === OPEN_END) {
+    return EMPTY;
+  }
+  return end === prefixEnd(start) ? start : undefined;
+}
+
+export function rangeName(start: Bytes, end: Bytes): string {
+  return prefixOf(start, end) === EMPTY ? "all keys" : prefixName(folder(start, start, end), undefined);
 }
 
 function noteOf(target: Folder): Row["note"] {

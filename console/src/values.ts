@@ -1,11 +1,11 @@
 /** Values for display, and the difference between two of them. */
-import { type Change, diffLines } from "diff";
+import { diffLines } from "diff";
 import { stringify } from "yaml";
-import { type Bytes, hexDump, toText } from "./bytes";
+import { type Bytes, hexDump, readable, toText } from "./bytes";
 import { type Syntax, syntaxOf } from "./highlight";
 import { kubernetesObject } from "./kubernetes/decode";
 
-/** The number of bytes that are shown of a long value. */
+/** The number of characters that are shown of a long value at first. */
 export const SHOWN_MAX = 64 * 1024;
 
 /** JSON with more levels is not indented: the indentation could exceed the maximum length of a string. */
@@ -68,39 +68,111 @@ export function brokenJson(before: Bytes, after: Bytes): string | undefined {
   return /^\s*[[{]/.test(before) && jsonError(before) === undefined ? jsonError(after) : undefined;
 }
 
+/** The ways to show a value. Only `Formatted` can hide a difference. */
+export type View = "Formatted" | "Raw" | "Hex";
+
 export interface Shown {
-  text: string;
+  /** The ways to show the value, the best one first. */
+  views: [View, ...View[]];
   format: "text" | "JSON" | "Kubernetes object" | "binary";
-  syntax: Syntax | undefined;
-  isCut: boolean;
+  /** The text of a view, or at least its first `lengthMax` characters. */
+  text: (view: View, lengthMax?: number) => string;
+  syntax: (view: View) => Syntax | undefined;
 }
 
 /** A value for display: JSON is indented, a Kubernetes object is YAML, and other binary data is a hex dump. */
 export function shown(value: Bytes): Shown {
   const object = kubernetesObject(value);
+  const raw = toText(value);
+  const isBinary = raw === undefined || /(?![\t\n\r])\p{Cc}/u.test(raw);
+  const json = isBinary || value.length > SHOWN_MAX ? undefined : indented(raw);
+  const formatted = object ? stringify(object, KUBECTL).replace(/\n$/, "") : json;
+  const text = (view: View, lengthMax = Infinity) => {
+    // Each byte takes at least one character of a dump or of an escaped text.
+    const start = value.slice(0, lengthMax + 1) as Bytes;
+    return view === "Hex"
+      ? hexDump(start)
+      : ((view === "Formatted" ? formatted : undefined) ?? raw ?? readable(start));
+  };
   if (object) {
-    const yaml = stringify(object, KUBECTL).replace(/\n$/, "");
-    const isCut = yaml.length > SHOWN_MAX;
-    return { text: yaml.slice(0, SHOWN_MAX), format: "Kubernetes object", syntax: "YAML", isCut };
+    const syntax = (view: View) => (view === "Formatted" ? "YAML" : undefined);
+    return { views: ["Formatted", "Raw", "Hex"], format: "Kubernetes object", text, syntax };
   }
-  const isCut = value.length > SHOWN_MAX;
-  const text = toText(value);
-  if (text === undefined || /(?![\t\n\r])\p{Cc}/u.test(text)) {
-    return {
-      text: hexDump(value.slice(0, SHOWN_MAX / 4) as Bytes),
-      format: "binary",
-      syntax: undefined,
-      isCut: value.length > SHOWN_MAX / 4,
-    };
+  if (isBinary) {
+    return { views: ["Hex", "Raw"], format: "binary", text, syntax: () => undefined };
   }
-  const json = isCut ? undefined : indented(text);
-  if (json !== undefined) {
-    return { text: json, format: "JSON", syntax: "JSON", isCut };
-  }
-  return { text: text.slice(0, SHOWN_MAX), format: "text", syntax: syntaxOf(text), isCut };
+  const syntax = (view: View) => (view === "Hex" ? undefined : json === undefined ? syntaxOf(raw) : "JSON");
+  return json === undefined
+    ? { views: ["Raw", "Hex"], format: "text", text, syntax }
+    : { views: ["Formatted", "Raw", "Hex"], format: "JSON", text, syntax };
 }
 
-/** Lines that were added and removed; undefined if the values differ too much to compare. */
-export function difference(before: Bytes, after: Bytes): Change[] | undefined {
-  return diffLines(shown(before).text, shown(after).text, { timeout: 500, maxEditLength: 5000 });
+/** The ways to compare two values, the best one first. It shows a difference whenever there is one. */
+export function commonViews(before: Bytes, after: Bytes): [View, ...View[]] {
+  const sides = [before, after].filter((value) => value !== "").map(shown);
+  const isFormatted = sides.length > 0 && sides.every(({ views }) => views[0] === "Formatted");
+  const [one, other] = sides.map((side) => side.text("Formatted"));
+  if (isFormatted && (one !== other || before === after)) {
+    return ["Formatted", "Raw", "Hex"];
+  }
+  return sides.some(({ format }) => format !== "text" && format !== "JSON") ? ["Hex", "Raw"] : ["Raw", "Hex"];
+}
+
+export interface Line {
+  /** `…` marks a note that stands for what is left out. */
+  sign: "+" | "−" | " " | "…";
+  /** It has its line break only where that could be the difference. */
+  text: string;
+}
+
+/** The number of equal lines, and of characters in a long value, that are shown around a change. */
+const CONTEXT_LINES = 5;
+const CONTEXT_LENGTH = 200;
+
+/** The part of two long texts that begins shortly before their first difference. */
+function windowOf(before: string, after: string): { start: number; end: number } {
+  let equal = 0;
+  while (equal < before.length && before[equal] === after[equal]) {
+    equal += 1;
+  }
+  const isLong = Math.max(before.length, after.length) > SHOWN_MAX;
+  const earliest = isLong && before !== after ? Math.max(0, equal - CONTEXT_LENGTH) : 0;
+  const lineStart = before.indexOf("\n", earliest) + 1;
+  const start = earliest > 0 && lineStart > 0 && lineStart <= equal ? lineStart : earliest;
+  return { start, end: start + SHOWN_MAX };
+}
+
+/** A long run of equal lines without its middle. */
+function shortened(lines: Line[]): Line[] {
+  const hidden = lines.length - 2 * CONTEXT_LINES;
+  const note: Line = { sign: "…", text: `${hidden} equal lines` };
+  return hidden < 2 ? lines : [...lines.slice(0, CONTEXT_LINES), note, ...lines.slice(-CONTEXT_LINES)];
+}
+
+/** The lines that were removed, added and kept. */
+export function difference(before: Bytes, after: Bytes, view: View): Line[] {
+  const [old = "", current = ""] = [before, after].map((value) => shown(value).text(view));
+  const { start, end } = windowOf(old, current);
+  const [from, to] = [old.slice(start, end), current.slice(start, end)];
+  // Texts that differ too much to compare are shown one after the other.
+  const changes = diffLines(from, to, { timeout: 500, maxEditLength: 5000 }) ?? [
+    { value: from, removed: true, added: false },
+    { value: to, removed: false, added: true },
+  ];
+  const lastLines = [from, to].map((text) => text.slice(text.lastIndexOf("\n") + 1));
+  const lines = changes.flatMap(({ value, added, removed }): Line[] => {
+    const sign = added ? "+" : removed ? "−" : " ";
+    const part = (value.match(/[^\n]*\n|[^\n]+/g) ?? []).map((line): Line => {
+      const text = line.replace(/\n$/, "");
+      return { sign, text: sign !== " " && (text === "" || lastLines.includes(text)) ? line : text };
+    });
+    return sign === " " ? shortened(part) : part;
+  });
+  const note = (text: string, isNeeded: boolean): Line[] => (isNeeded ? [{ sign: "…", text }] : []);
+  return [
+    ...note("The value is the same.", before === after),
+    ...note("The beginnings of these long values are equal.", start > 0),
+    ...lines,
+    ...note("The rest of these long values is not compared.", Math.max(old.length, current.length) > end),
+  ];
 }

@@ -6,6 +6,7 @@ import {
   fromText,
   fromUrl,
   hexDump,
+  keyCommand,
   prefixEnd,
   readable,
   shellWord,
@@ -55,6 +56,12 @@ test("keys are one word of a shell", () => {
   assert.equal(shellWord(bytes("a'b $(c)")), "'a'\\''b $(c)'");
   assert.equal(shellWord(bytes("a'\n")), "$'a\\'\\x0a'");
   assert.equal(shellWord(bytes("a\\b\xff")), "$'a\\\\b\\xff'");
+});
+
+test("an offered command means its key", () => {
+  assert.equal(keyCommand("get", bytes("a"), "--rev=3"), "quoratectl get a --rev=3");
+  assert.equal(keyCommand("get", bytes("-a"), "--rev=3"), "quoratectl get --rev=3 -- -a");
+  assert.equal(keyCommand("get", bytes("a\0b")), "");
 });
 
 test("binary values are shown with their offset", () => {

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Bytes } from "../src/bytes";
 import { extended, History, keyChange, type Page, readPage, rollbackTarget } from "../src/history";
+import { isStale } from "../src/loader";
 
 const KEY = { key: "a" as Bytes };
 const RANGE = { key: "a" as Bytes, end: "b" as Bytes };
@@ -89,31 +90,32 @@ test("more changes of a revision end with that revision", async () => {
 test("the first page follows changes, and older pages stay", async () => {
   const sizes = Array.from({ length: 12 }, () => 1);
   const history = new History(KEY);
+  const shown = () => history.loader.state.value.value;
   serve(sizes);
-  await history.refresh();
+  await history.loader.restart();
   sizes.push(1);
-  await history.refresh();
-  assert.deepEqual(numbers(history.page.value), [13, 12, 11, 10, 9, 8, 7, 6, 5, 4]);
+  await history.loader.restart();
+  assert.deepEqual(numbers(shown()?.page), [13, 12, 11, 10, 9, 8, 7, 6, 5, 4]);
   await history.older();
   sizes.push(1);
-  await history.refresh();
-  assert.deepEqual(numbers(history.page.value), [3, 2, 1]);
-  assert.deepEqual([history.page.value?.hasOlder, history.newest.value?.number], [false, 14]);
+  await history.loader.restart();
+  assert.deepEqual(numbers(shown()?.page), [3, 2, 1]);
+  assert.deepEqual([shown()?.page.hasOlder, shown()?.newest?.number], [false, 14]);
   await history.newer();
-  assert.equal(numbers(history.page.value)?.[0], 14);
+  assert.equal(numbers(shown()?.page)?.[0], 14);
 });
 
-test("refreshes are merged, and a failed one keeps the page", async () => {
-  const server = serve([1]);
-  const history = new History(RANGE);
-  await Promise.all([history.refresh(), history.refresh(), history.refresh()]);
-  assert.equal(server.requests, 1);
+test("a page that has failed to load is the one that is retried", async () => {
+  const server = serve(Array.from({ length: 12 }, () => 1));
+  const history = new History(KEY);
+  const first = () => numbers(history.loader.state.value.value?.page)?.[0];
+  await history.loader.restart();
   server.isDown = true;
-  await history.refresh();
-  assert.deepEqual([history.error.value, numbers(history.page.value)], ["no leader", [1]]);
+  await history.older();
+  assert.deepEqual([isStale(history.loader.state.value), first()], [true, 12]);
   server.isDown = false;
-  await history.refresh();
-  assert.equal(history.error.value, "");
+  await history.loader.restart();
+  assert.deepEqual([isStale(history.loader.state.value), first()], [false, 2]);
 });
 
 test("before a compaction, only a single key can be restored", () => {

@@ -57,14 +57,14 @@ spec:
       limits:
         cpu: 500m
   terminationGracePeriodSeconds: 0`;
-  assert.equal(shown(pod).text, expected);
+  assert.equal(shown(pod).text("Formatted"), expected);
 });
 
 test("fields of unknown kinds are named by their numbers", () => {
   const { text } = shown(
     stored("example.com/v1", "Widget", message([1, METADATA], [2, message([1, 7], [3, "blue"])])),
   );
-  assert.match(text, /name: web\n.*\nfield 2:\n {2}field 1: 7\n {2}field 3: blue$/s);
+  assert.match(text("Formatted"), /name: web\n.*\nfield 2:\n {2}field 1: 7\n {2}field 3: blue$/s);
 });
 
 test("damaged objects are shown as bytes", () => {

@@ -37,7 +37,7 @@ test("different bytes never give the same line, even after a browser has collaps
 
 test("a block keeps its lines and indentation, and marks the rest", () => {
   assert.equal(block("a:\n  b  c\n\nd"), "a:\n  b  c\n\nd");
-  assert.equal(block("a \r\n\tb\u202e\n\n"), "a[␣][␍]\n[→]b[\\u{202e}][↵][↵]");
+  assert.equal(block("a \r\n\tb\u202e\n\n"), "a[␣][\\r]\n[→]b[\\u{202e}][↵][↵]");
 });
 
 test("long runs of white space take linear time", { timeout: 10_000 }, () => {

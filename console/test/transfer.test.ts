@@ -33,8 +33,15 @@ test("an export reads all pages at the first revision, and leaves out leased key
     kvs: [{ key: btoa(`k${number}`), value: btoa("v"), lease: number === 2 ? "5" : undefined }],
     more: number < 3,
   }));
-  const file = await exportRange(RANGE, "yaml", ignore, running);
-  assert.deepEqual(file, { text: "k1: v\nk3: v\n", revision: 7, keys: 2, binaryKeys: 0, leasedKeys: 1 });
+  const file = await exportRange(RANGE, "yaml", ignore);
+  assert.deepEqual(file, {
+    text: "k1: v\nk3: v\n",
+    revision: 7,
+    keys: 2,
+    binaryKeys: 0,
+    leasedKeys: 1,
+    reportKeys: 0,
+  });
   const positions = requests.map(({ key = "", revision }) => `${atob(key)}@${revision}`);
   assert.deepEqual(positions, ["a@0", "k1\0@7", "k2\0@7"]);
 });
@@ -44,8 +51,8 @@ test("an export beyond the limits points to quoratectl", async (context) => {
   serve(context, (number) =>
     number === 1 ? { count: "100001" } : { kvs: [{ key: "YQ==", value }], more: true },
   );
-  await assert.rejects(exportRange(RANGE, "json", ignore, running), /100,000 keys.*quoratectl export/);
-  await assert.rejects(exportRange(RANGE, "json", ignore, running), /32 MiB.*quoratectl export/);
+  await assert.rejects(exportRange(RANGE, "json", ignore), /100,000 keys.*quoratectl export/);
+  await assert.rejects(exportRange(RANGE, "json", ignore), /32 MiB.*quoratectl export/);
 });
 
 test("a review refuses a key with a lease", async (context) => {
@@ -117,5 +124,7 @@ test("the results of a search have a common folder", () => {
 });
 
 test("long names lose their middle, in whole characters", () => {
-  assert.equal(abbreviated(fromText("€".repeat(5000))), `${"€".repeat(33)}…${"€".repeat(33)}`);
+  assert.match(abbreviated(fromText("€".repeat(5000))), /^€{33}…[0-9a-f]{8}…€{33}$/);
+  const [one, other] = ["a", "b"].map((middle) => abbreviated(fromText(middle.padStart(900).padEnd(1800))));
+  assert.notEqual(one, other);
 });

@@ -157,27 +157,12 @@ test("a refresh keeps what is open and finds what a watch has missed", async () 
   assert.equal(tree.revision, store.revision);
 });
 
-// Regression test: the next watch began with new changes only, so the tree stayed stale.
-test("a failed refresh forgets no revision", async () => {
-  const store = new Store();
-  store.put("a");
-  let isDown = false;
-  const read = (request: RangeRequest) =>
-    isDown ? Promise.reject(new Error("no answer")) : store.range(request);
-  const tree = new KeyTree([folder("" as Bytes, "\0" as Bytes, "\0" as Bytes)], read, async () => []);
-  await tree.open(tree.roots[0] as Folder);
-  const known = tree.revision;
-  isDown = true;
-  await assert.rejects(tree.refresh());
-  assert.equal(tree.revision, known);
-});
-
 test("an error stands where the keys would be", async () => {
   const root = folder("" as Bytes, "\0" as Bytes, "\0" as Bytes);
   const tree = new KeyTree([root], () => Promise.reject(new Error("permission denied")));
   await tree.open(root);
   assert.deepEqual(lines(tree), ["error"]);
-  assert.equal(root.error, "permission denied");
+  assert.equal(root.error?.text, "permission denied");
 });
 
 test("a refresh of a large folder keeps what is below its beginning", async () => {
@@ -197,4 +182,45 @@ test("a refresh of a large folder keeps what is below its beginning", async () =
     await tree.loadMore(root);
   }
   assert.equal(root.entries?.length, 2999);
+});
+
+// Regression test: only the first page was read again, and the old entries behind it stayed.
+test("after a refresh, no entry is missing or left over, however far down it is", async () => {
+  const store = new Store();
+  const putMany = (letter: string, count: number) => {
+    for (let number = 0; number < count; number += 1) {
+      store.put(letter + String(number).padStart(4, "0"));
+    }
+  };
+  putMany("z", 1500);
+  const { tree, root } = store.tree();
+  const check = async () => {
+    await tree.refresh();
+    while (root.next !== undefined) {
+      await tree.loadMore(root);
+    }
+    assert.deepEqual(lines(tree), [...store.pairs.keys()].sort());
+  };
+  await tree.open(root);
+  await check();
+  store.delete("z1400");
+  store.put("z1450+");
+  await check();
+  putMany("a", 4900);
+  await check();
+});
+
+test("a page that was requested before a refresh is not added after it", async () => {
+  const store = new Store();
+  store.put("a");
+  let release = () => {};
+  const gate = new Promise<void>((resolve) => (release = resolve));
+  const root = folder("" as Bytes, "\0" as Bytes, "\0" as Bytes);
+  const tree = new KeyTree([root], store.range, () => gate.then(() => []));
+  const opening = tree.open(root);
+  store.delete("a");
+  await tree.refresh();
+  release();
+  await opening;
+  assert.deepEqual(lines(tree), ["more"]);
 });

@@ -10,6 +10,9 @@
 
 member_pids=() member_logs=()
 
+# A further flag for single members, by their number.
+member_flags=()
+
 # With segments of the default size, each member would zero-fill 128 MiB.
 small_segments=--quorate-wal-segment-bytes=4194304
 
@@ -37,7 +40,7 @@ start_members() {
             "$program" --name="m$number" --data-dir="$folder/m$number" --initial-cluster="$cluster" \
             --listen-client-urls="$client" --advertise-client-urls="$client" \
             --listen-peer-urls="$peer" --initial-advertise-peer-urls="$peer" "${api_flags[@]}" "$@" \
-            >"$folder/m$number.log" 2>&1 &
+            ${member_flags[number]:+"${member_flags[number]}"} >"$folder/m$number.log" 2>&1 &
         member_pids+=($!) member_logs+=("$folder/m$number.log")
     done
     for number in $(seq 0 $((count - 1))); do

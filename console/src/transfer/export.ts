@@ -2,6 +2,7 @@
 import { range } from "../api";
 import type { Bytes } from "../bytes";
 import { count } from "../format";
+import { isSkippedReport } from "../rollout";
 import { FILE_BYTES_MAX, FILE_KEYS_MAX, type Style, Writer } from "./document";
 
 /** The API limits a page only by its number of keys. That number doubles up to the maximum while pages are small. */
@@ -19,6 +20,8 @@ export interface Export {
   binaryKeys: number;
   /** The number of keys that were left out: they would never expire after an import. */
   leasedKeys: number;
+  /** The number of reports of machines that were left out. */
+  reportKeys: number;
 }
 
 const tooLarge = (limit: string) =>
@@ -29,13 +32,11 @@ export async function exportRange(
   { start, end }: { start: Bytes; end: Bytes },
   style: Style,
   progress: (keys: number) => void,
-  stop: AbortSignal,
 ): Promise<Export> {
   const writer = new Writer(style);
-  let [key, limit, revision, leasedKeys] = [start, PAGE_KEYS_MIN, 0, 0];
+  let [key, limit, revision, leasedKeys, reportKeys] = [start, PAGE_KEYS_MIN, 0, 0, 0];
   for (;;) {
     const page = await range({ key, end, limit, revision }, TIMEOUT_MS);
-    stop.throwIfAborted();
     revision ||= page.revision;
     if (page.count > FILE_KEYS_MAX) {
       throw tooLarge(`${count(FILE_KEYS_MAX)} keys`);
@@ -43,7 +44,9 @@ export async function exportRange(
     let pageBytes = 0;
     for (const pair of page.pairs) {
       pageBytes += pair.key.length + pair.value.length;
-      if (pair.lease) {
+      if (isSkippedReport(start, pair.key)) {
+        reportKeys += 1;
+      } else if (pair.lease) {
         leasedKeys += 1;
       } else {
         writer.write(pair.key, pair.value);
@@ -60,6 +63,7 @@ export async function exportRange(
         keys: writer.keys,
         binaryKeys: writer.binaryKeys,
         leasedKeys,
+        reportKeys,
       };
     }
     progress(writer.keys);

@@ -1,6 +1,6 @@
 /** Imports: the difference between a file and the store, and the transactions that apply it. */
 import type { Grant } from "../access";
-import { ApiError, changes, messageOf, pair, post, type RawPair } from "../api";
+import { changes, isRefusal, messageOf, pair, post, type RawPair } from "../api";
 import { abbreviated, type Bytes, EMPTY, toBase64 } from "../bytes";
 import { plural } from "../format";
 import { isBefore } from "../tree";
@@ -14,6 +14,9 @@ const TXN_BYTES_MAX = 1 << 20;
 const BULK_BYTES_MAX = 32 << 20;
 const BULK_KEY_BYTES = 256;
 
+/** A small file may replace large values, so their memory needs a bound of its own. */
+const OLD_BYTES_MAX = 64 << 20;
+
 const TIMEOUT_MS = 60_000;
 
 export interface Put {
@@ -21,6 +24,8 @@ export interface Put {
   value: Bytes;
   /** The modification revision during the comparison, 0 if the key did not exist. */
   seen: number;
+  /** The old value, for the review. It is missing once the old values exceed `OLD_BYTES_MAX`. */
+  old?: Bytes | undefined;
   /** Whether the old value is JSON, and this one is not. */
   breaksJson?: boolean;
 }
@@ -81,6 +86,7 @@ export async function compare(
   checkAccess(wanted, grants, "READ");
   const plan: Plan = { puts: [], created: 0, unchanged: 0 };
   const kept: Put[] = [];
+  let oldBytes = 0;
   for (const batch of batches(wanted)) {
     type Raw = { responses?: { response_range?: { kvs?: RawPair[] } }[] };
     const success = batch.map(({ key }) => ({ request_range: { key: toBase64(key) } }));
@@ -90,7 +96,7 @@ export async function compare(
       const old = responses[at]?.response_range?.kvs?.map(pair)[0];
       if (old?.lease) {
         const reason = "has a lease, so its value would vanish. Delete the key first";
-        throw new Error(`${abbreviated(put.key)} ${reason}, or use quoratectl import --keep-leases.`);
+        throw new Error(`The key ${abbreviated(put.key)} ${reason}, or use quoratectl import --keep-leases.`);
       }
       if (old?.value === put.value) {
         plan.unchanged += 1;
@@ -98,7 +104,9 @@ export async function compare(
       } else {
         plan.created += old ? 0 : 1;
         const breaksJson = brokenJson(old?.value ?? EMPTY, put.value) !== undefined;
-        plan.puts.push({ ...put, seen: old?.modRevision ?? 0, breaksJson });
+        oldBytes += old?.value.length ?? 0;
+        const oldValue = oldBytes > OLD_BYTES_MAX ? undefined : old?.value;
+        plan.puts.push({ ...put, seen: old?.modRevision ?? 0, old: oldValue, breaksJson });
       }
     }
     progress(plan.unchanged + plan.puts.length);
@@ -163,9 +171,7 @@ export async function apply(
           return { written, uncertain: 0, reason: "another client has changed a key since the review" };
         }
       } catch (error) {
-        // After a timeout (408), a cancellation (499) or a failure of the member, the entry may still be committed.
-        const isRefused = error instanceof ApiError && error.status < 499 && error.status !== 408;
-        return { written, uncertain: isRefused ? 0 : batch.length, reason: messageOf(error) };
+        return { written, uncertain: isRefusal(error) ? 0 : batch.length, reason: messageOf(error) };
       }
       written += batch.length;
       progress(written);

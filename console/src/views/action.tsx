@@ -9,9 +9,12 @@ import { answer, asked } from "../question";
 const DONE_SHOWN_MS = 6000;
 
 /** An action of this view. Show its outcome with an `ActionStatus`. */
-export function useAction(): Action {
-  const action = useMemo(() => new Action(), []);
-  useLayoutEffect(() => () => action.detach(), []);
+export function useAction(existing?: Action): Action {
+  const action = useMemo(() => existing ?? new Action(), [existing]);
+  useLayoutEffect(() => {
+    action.attach();
+    return () => action.detach();
+  }, [action]);
   return action;
 }
 
@@ -103,7 +106,7 @@ export function useDraft<Fields>(id: string): Draft<Fields> | undefined {
 function Orphan({ action }: { action: Action }) {
   const { state } = action.outcome.value;
   useEffect(() => {
-    const timer = state === "done" ? setTimeout(() => action.dismiss(), DONE_SHOWN_MS) : undefined;
+    const timer = state === "done" ? setTimeout(() => action.leaveOrphans(), DONE_SHOWN_MS) : undefined;
     return () => clearTimeout(timer);
   }, [state]);
   return (
@@ -112,7 +115,7 @@ function Orphan({ action }: { action: Action }) {
         <strong>{action.name}</strong>
         <ActionStatus of={action} />
       </div>
-      <button type="button" class="quiet" disabled={action.isBusy} onClick={() => action.dismiss()}>
+      <button type="button" class="quiet" disabled={action.isBusy} onClick={() => action.leaveOrphans()}>
         Dismiss
       </button>
     </li>
@@ -149,14 +152,18 @@ export function Tray({ resume }: { resume: (draft: Draft) => void }) {
 
 /** Installs the guards against slips that concern the whole page. */
 export function guardPage(): void {
-  // The second click of a double click would press whichever button the first one has put under the pointer.
+  // The second half of a double click would hit whatever the first one has put under the pointer. Buttons that are
+  // meant to be pressed in quick succession are inside an element of the class `repeats`.
+  let isButtonPressed = false;
   const dropRepetition = (event: MouseEvent) => {
-    const button = (event.target as Element).closest("button");
-    if (event.detail > 1 && button && !button.closest(".repeats")) {
+    if (event.detail <= 1) {
+      isButtonPressed = (event.target as Element).closest("button:not(.repeats *)") !== null;
+    } else if (isButtonPressed) {
       event.preventDefault();
       event.stopPropagation();
     }
   };
+  addEventListener("mousedown", dropRepetition, { capture: true });
   addEventListener("click", dropRepetition, { capture: true });
   addEventListener("hashchange", () => answer(false));
   addEventListener("beforeunload", (event) => {

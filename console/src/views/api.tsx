@@ -2,8 +2,8 @@
 import type { ComponentChildren } from "preact";
 import { type Api, factsOf, serversOf, serves } from "../apis";
 import { overview, ownMember } from "../cluster";
-import { nameOf } from "../health";
 import { refreshes } from "./loading";
+import { ConsoleLink } from "./outage";
 import { Command, Facts, PageHeader } from "./parts";
 
 const EXAMPLE_URLS: Record<string, string> = {
@@ -47,9 +47,7 @@ function NotServed({ api }: { api: Api }) {
         <p>
           Or continue on a member that does:{" "}
           {others.map((member) => (
-            <a key={member.id} class="other" href={`${member.client_urls[0]}/console/${location.hash}`}>
-              {nameOf(member)}
-            </a>
+            <ConsoleLink key={member.id} member={member} />
           ))}
         </p>
       )}

@@ -1,165 +1,128 @@
-/** Edits keys. Each write is conditional on the revision that the user has seen, so no concurrent change is lost. */
+/** The forms and buttons that edit, delete, restore and create a key. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
-import { change, messageOf, type Pair, read } from "../api";
-import { abbreviated, type Bytes, EMPTY, fieldText, fromText, readableText, toText } from "../bytes";
-import { sentence } from "../format";
-import { brokenJson, SHOWN_MAX } from "../values";
+import { useLayoutEffect, useMemo, useRef } from "preact/hooks";
+import type { Action, Task } from "../action";
+import type { Pair } from "../api";
+import {
+  abbreviated,
+  type Bytes,
+  EMPTY,
+  fieldText,
+  fromText,
+  keyCommand,
+  readableText,
+  toText,
+} from "../bytes";
+import { discardDrafts, setDraft } from "../drafts";
+import { count, sentence } from "../format";
+import type { Question } from "../question";
+import { address } from "../route";
+import { brokenJson } from "../values";
+import { Outdated, write } from "../writes";
+import { ActionButton, ActionStatus, useAction, useDraft } from "./action";
+import { Command } from "./parts";
 import { RolloutLinks } from "./rollout";
-import { Difference } from "./value";
+import { Difference, Value } from "./value";
 
-const CONFLICT = "Another client has changed the key meanwhile. Nothing was saved.";
-
-interface CarefulProps {
-  text: string;
-  question: string;
-  act: () => void;
-}
-
-/** A button that asks for confirmation before it acts. */
-export function Careful({ text, question, act }: CarefulProps) {
-  const isAsking = useSignal(false);
-  const answer = (isSure: boolean) => {
-    isAsking.value = false;
-    if (isSure) {
-      act();
-    }
-  };
-  return isAsking.value ? (
-    <Question text={text} question={question} answer={answer} />
-  ) : (
-    <button type="button" onClick={() => (isAsking.value = true)}>
-      {text}
-    </button>
-  );
-}
-
-function Question({
-  text,
-  question,
-  answer,
-}: Omit<CarefulProps, "act"> & { answer: (isSure: boolean) => void }) {
-  const cancel = useRef<HTMLButtonElement>(null);
-  useEffect(() => cancel.current?.focus(), []);
+/** The outcome of a write of `name`, with links to the rollouts that it has started. */
+function Result({ action, name }: { action: Action; name: Bytes }) {
+  const written = useMemo(() => [{ key: name }], [name, action.outcome.value]);
   return (
-    <div class="question" role="alertdialog" aria-label={question}>
-      <p>{question}</p>
-      <button type="button" class="danger" onClick={() => answer(true)}>
-        {text}
-      </button>{" "}
-      <button type="button" ref={cancel} onClick={() => answer(false)}>
-        Cancel
-      </button>
-    </div>
+    <>
+      <ActionStatus of={action} />
+      {action.outcome.value.state === "done" && <RolloutLinks written={written} />}
+    </>
   );
 }
 
-interface EditProps {
-  name: Bytes;
-  /** The current version, or the last one of a deleted key. */
-  pair: Pair;
-  /** The key as it is now; undefined if it is gone. */
-  newest: Pair | undefined;
+function deletion(pair: Pair): Task {
+  const name = `Delete ${abbreviated(pair.key)}`;
+  const title = `${name}, as it is at revision ${count(pair.modRevision)}?`;
+  return {
+    name,
+    question: { title, details: <Value value={pair.value} />, verb: "Delete" },
+    work: () => write(pair.key, pair, undefined, "Deleted."),
+  };
 }
+
+const restoration = ({ key, value }: Pair): Task => ({
+  name: `Restore ${abbreviated(key)}`,
+  work: () => write(key, undefined, value, "Restored."),
+});
 
 /** What the user is writing, and the state of the key that it is based on. */
-interface Draft {
+interface Edit {
   text: string;
   /** The line ending of the value. */
   lineEnd: string;
-  /** The value when editing began. */
-  original: Bytes;
+  /** The value when editing began, and its text in the field. */
+  original: { value: Bytes; text: string };
+  /** Undefined if the key did not exist. It never advances: only a question can replace a later version. */
   base: Pair | undefined;
-  /** The concurrent change that made saving fail. */
-  theirs?: Pair | undefined;
 }
 
-export function EditKey({ name, pair, newest }: EditProps) {
-  const draft = useSignal<Draft | undefined>(undefined);
-  const message = useSignal("");
-  const written = useSignal<{ key: Bytes }[] | undefined>(undefined);
-  const text = pair.value.length <= SHOWN_MAX ? toText(pair.value) : undefined;
-  const field = text === undefined ? undefined : fieldText(text);
+const formId = (name: Bytes): string => `edit ${name}`;
 
-  const save = async (value: Bytes | undefined, base: Pair | undefined) => {
-    written.value = undefined;
-    try {
-      const seen = base?.modRevision ?? 0;
-      const isSaved = await change({ key: name, value, seen, keepsLease: Boolean(base?.lease) });
-      message.value = isSaved ? (value === undefined ? "Deleted." : "Saved.") : CONFLICT;
-      if (isSaved) {
-        draft.value = undefined;
-        written.value = [{ key: name }];
-      } else if (draft.value) {
-        const theirs = await read(name);
-        draft.value = { ...draft.value, base: theirs, theirs };
-      }
-    } catch (error) {
-      message.value = messageOf(error);
-    }
-  };
-  return (
-    <div class="edit">
-      {draft.value ? (
-        <DraftForm draft={draft.value} change={(next) => (draft.value = next)} save={save} />
-      ) : (
-        <p class="buttons">
-          {field && (
-            <button
-              type="button"
-              onClick={() => (draft.value = { ...field, original: pair.value, base: newest })}
-            >
-              Edit
-            </button>
-          )}
-          {!newest && (
-            <button type="button" onClick={() => save(pair.value, newest)}>
-              Restore this version
-            </button>
-          )}
-          {newest && (
-            <Careful
-              text="Delete"
-              question={`Delete ${abbreviated(name)}?`}
-              act={() => save(undefined, newest)}
-            />
-          )}
-        </p>
-      )}
-      <p role="status">{message.value}</p>
-      {written.value && <RolloutLinks written={written.value} />}
-    </div>
+function keep(name: Bytes, fields: Edit): void {
+  const isChanged = fields.text !== fields.original.text;
+  setDraft(formId(name), { name: abbreviated(name), address: address("key", name), isChanged, fields });
+}
+
+function jsonQuestion(name: Bytes, before: Bytes, value: Bytes): Question | undefined {
+  const error = brokenJson(before, value);
+  const title = `The old value is JSON, but the new one is not. Save ${abbreviated(name)} anyway?`;
+  return error === undefined
+    ? undefined
+    : { title, details: <p>{sentence(readableText(error))}</p>, verb: "Save anyway" };
+}
+
+function conflictQuestion(name: Bytes, value: Bytes, theirs: Pair | undefined): Question {
+  if (theirs === undefined) {
+    const title = `${abbreviated(name)} no longer exists. Create it again?`;
+    return { title, details: <Value value={value} />, verb: "Create again" };
+  }
+  const details = (
+    <>
+      <p>
+        The key has changed since you began to edit it. Your value differs from the current one like this:
+      </p>
+      <Difference before={theirs.value} after={value} />
+      {brokenJson(theirs.value, value) && <p class="error">The current value is JSON, but yours is not.</p>}
+    </>
   );
+  const title = `Overwrite revision ${count(theirs.modRevision)} of ${abbreviated(name)}?`;
+  return { title, details, verb: "Save mine instead" };
 }
 
-interface DraftProps {
-  draft: Draft;
-  change: (draft: Draft | undefined) => void;
-  save: (value: Bytes, base: Pair | undefined) => void;
+/** Saves a draft. After a conflict, it asks whether to replace the version that has caused it. */
+async function save(action: Action, name: Bytes, { text, lineEnd, original, base }: Edit): Promise<void> {
+  const value = fromText(text.replaceAll("\n", lineEnd));
+  let attempt = { base, question: jsonQuestion(name, original.value, value) };
+  for (;;) {
+    const current = attempt;
+    const work = async () => {
+      const done = await write(name, current.base, value, "Saved.").catch((error) => {
+        if (error instanceof Outdated) {
+          attempt = { base: error.theirs, question: conflictQuestion(name, value, error.theirs) };
+        }
+        throw error;
+      });
+      setDraft(formId(name), undefined);
+      return done;
+    };
+    await action.run({ name: `Save ${abbreviated(name)}`, question: current.question, work });
+    if (attempt === current || action.isDetached) {
+      return;
+    }
+  }
 }
 
-function DraftForm({ draft, change, save }: DraftProps) {
+function EditForm({ name, edit, action }: { name: Bytes; edit: Edit; action: Action }) {
   const field = useRef<HTMLTextAreaElement>(null);
-  useEffect(() => field.current?.focus(), []);
-  const value = fromText(draft.text.replaceAll("\n", draft.lineEnd));
-  const jsonError = useSignal<string | undefined>(undefined);
+  useLayoutEffect(() => field.current?.focus(), []);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    jsonError.value = brokenJson(draft.original, value) ?? brokenJson(draft.base?.value ?? EMPTY, value);
-    if (jsonError.value === undefined) {
-      save(value, draft.base);
-    }
-  };
-  const answer = (isSure: boolean) => {
-    jsonError.value = undefined;
-    field.current?.focus();
-    if (isSure) {
-      save(value, draft.base);
-    }
-  };
-  const edit = (text: string) => {
-    jsonError.value = undefined;
-    change({ ...draft, text });
+    save(action, name, edit);
   };
   return (
     <form onSubmit={submit}>
@@ -169,73 +132,172 @@ function DraftForm({ draft, change, save }: DraftProps) {
           ref={field}
           rows={8}
           spellcheck={false}
-          value={draft.text}
-          onInput={(event) => edit(event.currentTarget.value)}
+          readOnly={action.isBusy}
+          value={edit.text}
+          onInput={(event) => keep(name, { ...edit, text: event.currentTarget.value })}
         />
       </label>
-      {draft.theirs && (
-        <>
-          <p>Your changes to the current value:</p>
-          <Difference before={draft.theirs.value} after={value} />
-        </>
-      )}
-      {jsonError.value === undefined ? (
-        <p class="buttons">
-          <button type="submit">{draft.theirs ? "Save mine instead" : "Save"}</button>
-          <button type="button" onClick={() => change(undefined)}>
-            Cancel
-          </button>
-        </p>
-      ) : (
-        <Question
-          text="Save anyway"
-          question={`The old value is JSON, but the new one is not. ${sentence(readableText(jsonError.value))}`}
-          answer={answer}
-        />
-      )}
+      <p class="buttons">
+        <button type="submit" disabled={action.isBusy}>
+          Save
+        </button>
+        <button type="button" disabled={action.isBusy} onClick={() => discardDrafts([formId(name)])}>
+          Cancel
+        </button>
+      </p>
     </form>
   );
 }
 
-/** A form that creates a key. */
-export function NewKey({ created }: { created: (key: Bytes) => void }) {
-  const message = useSignal("");
-  const written = useSignal<{ key: Bytes }[] | undefined>(undefined);
-  const submit = async (event: SubmitEvent) => {
-    event.preventDefault();
-    const form = event.target as HTMLFormElement;
-    const fields = new FormData(form);
-    const [key, value] = [
-      fromText(String(fields.get("key"))),
-      fromText(String(fields.get("value")).replaceAll("\r\n", "\n")),
-    ];
-    written.value = undefined;
-    try {
-      const isSaved = key !== EMPTY && (await change({ key, value, seen: 0, keepsLease: false }));
-      message.value = isSaved ? "Created." : "The key already exists.";
-      if (isSaved) {
-        form.reset();
-        written.value = [{ key }];
-        created(key);
-      }
-    } catch (error) {
-      message.value = messageOf(error);
+interface ButtonsProps {
+  /** The version on the page: the current one, or the last one of a deleted key. */
+  shown: Pair;
+  /** The key as it is now; undefined if it is gone. */
+  current: Pair | undefined;
+  action: Action;
+}
+
+function KeyButtons({ shown, current, action }: ButtonsProps) {
+  const { key, value } = shown;
+  const text = toText(value);
+  const field = text === undefined ? undefined : fieldText(text);
+  const begin = () => {
+    if (field) {
+      action.dismiss();
+      keep(key, { ...field, original: { value, text: field.text }, base: current });
     }
   };
+  const put = keyCommand("put", key);
   return (
-    <details class="new">
+    <>
+      <p class="buttons">
+        <button type="button" disabled={!field || action.isBusy} onClick={begin}>
+          Edit
+        </button>
+        <button
+          key={current ? "delete" : "restore"}
+          type="button"
+          disabled={action.isBusy}
+          onClick={() => action.run(current ? deletion(current) : restoration(shown))}
+        >
+          {current ? "Delete" : "Restore this version"}
+        </button>
+      </p>
+      {!field && (
+        <p class="faint">
+          This value cannot be edited here:{" "}
+          {text === undefined ? "it is not UTF-8" : "a text field would change its line endings"}. Import a
+          new one{put && ", or run "}
+          <Command text={put && `${put} < FILE`} />
+        </p>
+      )}
+    </>
+  );
+}
+
+export function EditKey({
+  name,
+  shown,
+  current,
+}: {
+  name: Bytes;
+  shown: Pair | undefined;
+  current: Pair | undefined;
+}) {
+  const action = useAction();
+  const edit = useDraft<Edit>(formId(name))?.fields;
+  return (
+    <div class="edit">
+      {edit ? (
+        <EditForm {...{ name, edit, action }} />
+      ) : (
+        shown && <KeyButtons {...{ shown, current, action }} />
+      )}
+      <Result action={action} name={name} />
+    </div>
+  );
+}
+
+const NEW_KEY = "new key";
+
+interface NewFields {
+  key: string;
+  value: string;
+}
+
+/** A form that creates a key. */
+export function NewKey({ created }: { created: (key: Bytes) => void }) {
+  const action = useAction();
+  const draft = useDraft<NewFields>(NEW_KEY);
+  const fields = draft?.fields ?? { key: "", value: "" };
+  const isOpen = useSignal(draft?.isChanged ?? false);
+  const sent = useSignal(EMPTY);
+  const type = (change: Partial<NewFields>) => {
+    const next = { ...fields, ...change };
+    action.dismiss();
+    setDraft(NEW_KEY, {
+      name: "a new key",
+      address: "#/keys",
+      isChanged: next.key + next.value !== "",
+      fields: next,
+    });
+  };
+  const submit = async (event: SubmitEvent) => {
+    event.preventDefault();
+    const key = fromText(fields.key);
+    sent.value = key;
+    const work = () => write(key, undefined, fromText(fields.value), "Created.");
+    if (await action.run({ name: `Create ${abbreviated(key)}`, work })) {
+      setDraft(NEW_KEY, undefined);
+      if (!action.isDetached) {
+        created(key);
+      }
+    }
+  };
+  const shared = { readOnly: action.isBusy, spellcheck: false };
+  return (
+    <details class="new" open={isOpen.value} onToggle={(event) => (isOpen.value = event.currentTarget.open)}>
       <summary>Create a key</summary>
       <form onSubmit={submit}>
         <label>
-          New key <input name="key" required autocomplete="off" spellcheck={false} />
+          New key{" "}
+          <input
+            required
+            autocomplete="off"
+            autocapitalize="none"
+            value={fields.key}
+            onInput={(event) => type({ key: event.currentTarget.value })}
+            {...shared}
+          />
         </label>
         <label>
-          Value <textarea name="value" rows={3} spellcheck={false} />
+          Value{" "}
+          <textarea
+            rows={3}
+            value={fields.value}
+            onInput={(event) => type({ value: event.currentTarget.value })}
+            {...shared}
+          />
         </label>
-        <button type="submit">Create</button>
-        <span role="status">{message.value}</span>
-        {written.value && <RolloutLinks written={written.value} />}
+        <button type="submit" disabled={action.isBusy}>
+          Create
+        </button>
+        <Result action={action} name={sent.value} />
       </form>
     </details>
+  );
+}
+
+/** A button that asks for confirmation before it acts. */
+export function Careful({ text, question, act }: { text: string; question: string; act: () => unknown }) {
+  const work = async () => {
+    await act();
+    return "";
+  };
+  return (
+    <ActionButton
+      text={text}
+      task={() => ({ name: text, question: { title: question, verb: text }, work })}
+    />
   );
 }

@@ -1,11 +1,12 @@
 /** The buttons that save a range of keys as a file. */
-import { useSignal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
+import { Failure } from "../action";
 import { messageOf } from "../api";
 import type { Bytes } from "../bytes";
 import { count, plural, sentence } from "../format";
 import type { Style } from "../transfer/document";
 import { type Export, exportRange } from "../transfer/export";
+import { rangeName } from "../tree";
+import { ActionStatus, useAction } from "./action";
 
 /** How long the browser gets to begin a download before its content is released. */
 const DOWNLOAD_MS = 60_000;
@@ -24,46 +25,41 @@ function fileName(start: Bytes, revision: number, style: Style): string {
   return `${words.join("-")}-${revision}.${style}`;
 }
 
-function summary({ keys, revision, leasedKeys, binaryKeys }: Export): string {
+function summary({ keys, revision, leasedKeys, reportKeys, binaryKeys }: Export): string {
   const sentences = [
     `Exported ${plural(keys, "key")} at revision ${count(revision)}.`,
     leasedKeys > 0 && `Left out ${plural(leasedKeys, "key")} with a lease.`,
+    reportKeys > 0 && `Left out ${plural(reportKeys, "key")} below quorate-reports:.`,
     binaryKeys > 0 && `Only the console can import this file: it has ${plural(binaryKeys, "binary key")}.`,
   ];
   return sentences.filter(Boolean).join(" ");
 }
 
 export function ExportKeys({ start, end }: { start: Bytes; end: Bytes }) {
-  const status = useSignal<{ text: string; kind?: "busy" | "error" }>({ text: "" });
-  const running = useRef<AbortController | undefined>(undefined);
-  useEffect(() => () => running.current?.abort(), []);
-  const run = async (style: Style) => {
-    running.current = new AbortController();
-    const progress = (keys: number) => {
-      status.value = { text: `Exporting… ${plural(keys, "key")} so far.`, kind: "busy" };
-    };
-    progress(0);
-    try {
-      const file = await exportRange({ start, end }, style, progress, running.current.signal);
+  const action = useAction();
+  const run = (style: Style) => {
+    const work = async (say: (text: string) => void) => {
+      const progress = (keys: number) => say(`Exporting… ${plural(keys, "key")} so far.`);
+      progress(0);
+      const file = await exportRange({ start, end }, style, progress).catch((error) => {
+        throw new Failure("refused", `Nothing was exported. ${sentence(messageOf(error))}`);
+      });
       save(file.text, fileName(start, file.revision, style));
-      status.value = { text: summary(file) };
-    } catch (error) {
-      status.value = { text: `Nothing was exported. ${sentence(messageOf(error))}`, kind: "error" };
-    }
+      return summary(file);
+    };
+    // Not marked as harmless: like a write, an export goes on when its view is left, and must report how it ends.
+    action.run({ name: `Export ${rangeName(start, end)}`, work });
   };
-  const { text, kind } = status.value;
   return (
     <div class="transfer">
       <p class="buttons">
         {(["yaml", "json"] as const).map((style) => (
-          <button key={style} type="button" disabled={kind === "busy"} onClick={() => run(style)}>
+          <button key={style} type="button" disabled={action.isBusy} onClick={() => run(style)}>
             Export as {style.toUpperCase()}
           </button>
         ))}
       </p>
-      <p role="status" class={kind === "error" ? "error" : ""}>
-        {text}
-      </p>
+      <ActionStatus of={action} />
     </div>
   );
 }

@@ -1,12 +1,14 @@
 /** The history of a key or a range, from which rollbacks start. */
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { useMemo, useRef } from "preact/hooks";
-import { changes, messageOf } from "../api";
+import { changes } from "../api";
 import { isEditing, revision as storeRevision } from "../cluster";
 import { count, plural, time } from "../format";
 import { extended, History, type Page, type Revision, rollbackTarget, type Scope } from "../history";
 import type { Target } from "../rollback";
+import { ActionStatus, useAction } from "./action";
 import { ChangeList } from "./change";
+import { LoadStatus, useLoader } from "./loading";
 import { Review, TimeForm } from "./rollback";
 
 /** The number of a revision's changes that are shown at first, and that each click adds. */
@@ -16,12 +18,7 @@ const MORE_CHANGES = 100;
 /** The history of `scope`, kept current while it is shown. The scope must not change. */
 export function useHistory(scope: Scope): History {
   const history = useMemo(() => new History(scope), []);
-  useSignalEffect(() => {
-    // Read again whenever anything in the store has changed.
-    if (storeRevision.value + changes.value >= 0) {
-      history.refresh();
-    }
-  });
+  useLoader(history.loader, storeRevision.value + changes.value);
   return history;
 }
 
@@ -47,8 +44,9 @@ export function HistoryView({ history }: { history: History }) {
       open.value = undefined;
     }
   });
-  const [page, error] = [history.page.value, history.error.value];
-  const isFirst = history.starts.value.length === 0;
+  const loaded = history.loader.state.value;
+  const { page, starts = [] } = loaded.value ?? {};
+  const isFirst = starts.length === 0;
   return (
     <div class="history">
       <h3>History</h3>
@@ -56,18 +54,10 @@ export function HistoryView({ history }: { history: History }) {
       {open.value && (
         <Review key={open.value.id} scope={history.scope} target={open.value.target} close={close} />
       )}
-      {error && (
-        <p class="error">
-          The history cannot be read: {error}{" "}
-          <button type="button" class="quiet" onClick={() => history.refresh()}>
-            Try again
-          </button>
-        </p>
-      )}
-      {!page && !error && <p class="faint">Loading…</p>}
+      <LoadStatus of={loaded} />
       {page && <PageView scope={history.scope} {...{ page, isFirst, review }} />}
       {(page?.hasOlder || !isFirst) && (
-        <p class="buttons">
+        <p class="buttons repeats">
           <button type="button" onClick={() => history.older()} disabled={!page?.hasOlder}>
             Older
           </button>
@@ -126,20 +116,17 @@ interface RevisionProps {
 function RevisionView({ scope, revision, rollBack }: RevisionProps) {
   const longer = useSignal<Revision | undefined>(undefined);
   const shown = useSignal(FIRST_CHANGES);
-  const error = useSignal("");
+  const action = useAction();
   const loaded = longer.value ?? revision;
   const isCut = loaded.cutAt !== undefined;
-  const showMore = async () => {
-    try {
-      if (shown.value >= loaded.changes.length) {
-        longer.value = await extended(scope, loaded);
-      }
-      shown.value = Math.min(shown.value + MORE_CHANGES, (longer.value ?? loaded).changes.length);
-      error.value = "";
-    } catch (problem) {
-      error.value = messageOf(problem);
+  const work = async () => {
+    if (shown.value >= loaded.changes.length) {
+      longer.value = await extended(scope, loaded);
     }
+    shown.value = Math.min(shown.value + MORE_CHANGES, (longer.value ?? loaded).changes.length);
+    return "";
   };
+  const showMore = () => action.run({ name: "More keys", isHarmless: true, work });
   const name = `Revision ${count(revision.number)}`;
   const size = `${isCut ? "at least " : ""}${plural(loaded.changes.length, "key")}`;
   return (
@@ -159,11 +146,11 @@ function RevisionView({ scope, revision, rollBack }: RevisionProps) {
       {revision.message && <p class="reason">{revision.message}</p>}
       <ChangeList changes={loaded.changes.slice(0, shown.value)} hasKeys={scope.end !== undefined} />
       {(isCut || shown.value < loaded.changes.length) && (
-        <button type="button" class="quiet" onClick={showMore}>
+        <button type="button" class="quiet" disabled={action.isBusy} onClick={showMore}>
           More keys
         </button>
       )}
-      {error.value && <p class="error">{error.value}</p>}
+      <ActionStatus of={action} />
     </li>
   );
 }

@@ -1,55 +1,38 @@
 /** One key: its value, who changed it last, and its history. */
-import { type Signal, useSignal, useSignalEffect } from "@preact/signals";
+import { useRef } from "preact/hooks";
 import { changes, type Pair, read } from "../api";
-import { abbreviated, type Bytes, shellWord } from "../bytes";
+import { abbreviated, type Bytes, keyCommand } from "../bytes";
 import { isEditing, revision } from "../cluster";
 import * as format from "../format";
 import type { Revision } from "../history";
 import { EditKey } from "./edit";
 import { HistoryView, stamp, useHistory } from "./history";
+import { LoadStatus, useLoaded } from "./loading";
 import { Command, Facts } from "./parts";
+import { Name } from "./text";
 import { Value } from "./value";
 
-interface State {
-  /** The last version that was read. It stays when the key is deleted. */
-  pair: Pair | undefined;
-  isGone: boolean;
-  error: string;
-}
-
-/** The current key. It is read apart from its history, so that it is shown even without a majority. */
-function useKey(key: Bytes): Signal<State | undefined> {
-  const state = useSignal<State | undefined>(undefined);
-  useSignalEffect(() => {
-    // Read again whenever anything in the store has changed.
-    if (revision.value + changes.value < 0) {
-      return;
-    }
-    const take = (pair: Pair | undefined) => {
-      state.value = { pair: pair ?? state.peek()?.pair, isGone: pair === undefined, error: "" };
-    };
-    read(key).then(take, (error: Error) => {
-      state.value = { pair: undefined, isGone: false, ...state.peek(), error: error.message };
-    });
-  });
-  return state;
-}
-
 export function KeyView({ name }: { name: Bytes }) {
-  const state = useKey(name);
+  // The key is read apart from its history, so that it is shown even without a majority.
+  const loaded = useLoaded(async () => ({ current: await read(name) }), [], {
+    version: revision.value + changes.value,
+  });
   const history = useHistory({ key: name });
-  if (state.value === undefined) {
-    return <p class="faint">Loading…</p>;
-  }
-  const { isGone, error } = state.value;
-  const newest = history.newest.value;
+  const current = loaded.value?.current;
+  // The last version that was read stays when the key is deleted.
+  const lastRead = useRef<Pair | undefined>(undefined);
+  lastRead.current = loaded.value && (current ?? lastRead.current);
+  const isGone = loaded.value !== undefined && current === undefined;
+  const newest = history.loader.state.value.value?.newest;
   const deletion = isGone && newest?.changes[0]?.kind === "deleted" ? newest : undefined;
-  const pair = deletion?.changes[0]?.before ?? state.value.pair;
+  const pair = deletion?.changes[0]?.before ?? lastRead.current;
   const last = deletion ?? (newest?.number === pair?.modRevision ? newest : undefined);
   return (
     <article aria-label={`Key ${abbreviated(name)}`}>
-      <h2 class="path">{abbreviated(name)}</h2>
-      {error && <p class="error">{error}</p>}
+      <h2 class="path">
+        <Name bytes={name} />
+      </h2>
+      <LoadStatus of={loaded} />
       {isGone && (
         <p class="error">{pair ? "The key was deleted. Its last version:" : "The key does not exist."}</p>
       )}
@@ -58,17 +41,19 @@ export function KeyView({ name }: { name: Bytes }) {
           <KeyFacts pair={pair} last={last} />
           <Value value={pair.value} />
           <p class="same">
-            <Command
-              text={`quoratectl get ${shellWord(name)}${isGone ? ` --rev=${pair.modRevision}` : ""}`}
-            />
+            <Command text={keyCommand("get", name, ...(isGone ? [`--rev=${pair.modRevision}`] : []))} />
           </p>
         </>
       )}
-      {isEditing.value && pair && <EditKey name={name} pair={pair} newest={isGone ? undefined : pair} />}
-      <HistoryView history={history} />
-      <p class="same">
-        <Command text={`quoratectl history ${shellWord(name)}`} />
-      </p>
+      {loaded.value && (
+        <>
+          {isEditing.value && <EditKey name={name} shown={pair} current={current} />}
+          <HistoryView history={history} />
+          <p class="same">
+            <Command text={keyCommand("history", name)} />
+          </p>
+        </>
+      )}
     </article>
   );
 }

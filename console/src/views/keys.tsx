@@ -1,22 +1,23 @@
 /** The tree of etcd's keys, the search, and the selected key or folder. */
-import { useSignal } from "@preact/signals";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { commonFolder, everything, readableRoots } from "../access";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { commonFolder, everything } from "../access";
 import { post } from "../api";
-import { abbreviated, type Bytes, fromBase64, prefixEnd, toBase64 } from "../bytes";
-import { figure, isEditing, ownMember, user } from "../cluster";
+import { type Bytes, fromBase64, prefixEnd, toBase64 } from "../bytes";
+import { figure, isEditing, isPageStale, ownMember } from "../cluster";
 import type { Scope } from "../history";
-import { keepCurrent, liveness } from "../live";
+import { type Liveness, LiveTree } from "../live";
+import { isStale } from "../loader";
 import { chained } from "../pager";
 import { ADDRESS_LENGTH_MAX, address, replaceAddress, rest, view } from "../route";
-import { type Folder, KeyTree } from "../tree";
+import { type Folder, type KeyTree, prefixOf, rangeName } from "../tree";
 import { NewKey } from "./edit";
 import { ImportKeys } from "./import";
 import { KeyView } from "./key";
-import { usePager } from "./loading";
+import { LoadStatus, useLoader, usePager } from "./loading";
 import { Detail } from "./parts";
-import { prefixOf, RangeView, rangeName } from "./range";
+import { RangeView } from "./range";
 import { PagedTable, SearchForm } from "./table";
+import { Name } from "./text";
 import { TreeView } from "./tree";
 
 /** The address of a key is `#/key/PATH`, and that of a folder `#/prefix/PATH`. */
@@ -44,29 +45,6 @@ const LIVENESS = {
 
 const NO_LEADER = "this member has no leader, so newer changes may be missing";
 
-/** The tree of the keys that the user may read. It is kept current while it is shown. */
-function useTree(): KeyTree | undefined {
-  const tree = useSignal<KeyTree | undefined>(undefined);
-  useEffect(() => {
-    const stop = new AbortController();
-    const begin = async () => {
-      const roots = await readableRoots(user.value ?? null);
-      const fresh = new KeyTree(roots);
-      const [first, ...others] = roots;
-      if (first && others.length === 0) {
-        await fresh.open(first);
-      }
-      if (!stop.signal.aborted) {
-        tree.value = fresh;
-        await keepCurrent(fresh, stop.signal);
-      }
-    };
-    begin();
-    return () => stop.abort();
-  }, []);
-  return tree.value;
-}
-
 interface MatchesProps {
   roots: Folder[];
   search: string;
@@ -84,7 +62,7 @@ function Matches({ roots, search, selected, select }: MatchesProps) {
     const href = addressOf({ key });
     return (
       <a href={href} onClick={() => href === NO_ADDRESS && select({ key })}>
-        {abbreviated(key)}
+        <Name bytes={key} />
       </a>
     );
   };
@@ -112,14 +90,21 @@ function RangeButton({ start, end, select }: { start: Bytes; end: Bytes; select:
   );
 }
 
-function Summary({ tree, select }: { tree: KeyTree; select: (scope: Scope) => void }) {
+interface SummaryProps {
+  tree: KeyTree;
+  /** Undefined while the results of a search are shown, which do not follow changes. */
+  liveness: Liveness | undefined;
+  select: (scope: Scope) => void;
+}
+
+function Summary({ tree, liveness, select }: SummaryProps) {
   const isAlone = ownMember.value !== undefined && figure(ownMember.value, "etcd_server_has_leader") === 0;
-  const state = isAlone ? "off" : liveness.value;
+  const state = isAlone ? "off" : liveness;
   const root = tree.roots.length === 1 ? tree.roots[0] : undefined;
   return (
     <div class="summary">
-      <p role="status" class={`faint live ${state}`}>
-        {isAlone ? NO_LEADER : LIVENESS[state]}
+      <p role="status" class={`faint live ${state ?? "off"}`}>
+        {isAlone ? NO_LEADER : state && LIVENESS[state]}
       </p>
       {root && <RangeButton start={root.start} end={root.end} select={select} />}
     </div>
@@ -128,7 +113,10 @@ function Summary({ tree, select }: { tree: KeyTree; select: (scope: Scope) => vo
 
 export function KeysPage() {
   const [search, setSearch] = useState("");
-  const tree = useTree();
+  const live = useMemo(() => new LiveTree(), []);
+  const loaded = useLoader(live.loader);
+  const tree = loaded.value;
+  const liveness = isPageStale.value || isStale(loaded) ? "off" : live.liveness.value;
   // Not every selection has an address, so it is kept here, too.
   const [chosen, setChosen] = useState<Scope | undefined>(undefined);
   const selected = scopeOfAddress() ?? chosen;
@@ -151,6 +139,7 @@ export function KeysPage() {
         <SearchForm label="Search keys" search={setSearch} />
         {isEditing.value && <NewKey created={(key) => location.assign(address("key", key))} />}
         <ImportKeys />
+        <LoadStatus of={loaded} />
         {tree?.roots.length === 0 && <p class="empty">There are no keys that you may read.</p>}
         {tree && tree.roots.length > 0 && (
           <>
@@ -159,7 +148,7 @@ export function KeysPage() {
             ) : (
               <TreeView {...{ tree, selected, select }} />
             )}
-            <Summary tree={tree} select={select} />
+            <Summary tree={tree} liveness={search ? undefined : liveness} select={select} />
           </>
         )}
       </div>

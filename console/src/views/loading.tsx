@@ -3,7 +3,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import { isRefusal, messageOf } from "../api";
 import { sentence, timeOfDay } from "../format";
-import { isStale, type Loaded, Loader } from "../loader";
+import { isStale, type Loaded, Loader, type Pause } from "../loader";
 import { Pager, type Source } from "../pager";
 
 /** Counts how often the user has asked for current data. */
@@ -27,7 +27,7 @@ export function useLoader<T>(loader: Loader<T>, version?: number): Loaded<T> {
 
 interface Options {
   /** Polls with this pause. */
-  everyMs?: number;
+  everyMs?: Pause;
   /** A number that changes when the data may have. */
   version?: number;
 }

@@ -1,13 +1,29 @@
 /** A card for each member. */
+
+import type { Task } from "../action";
 import { post } from "../api";
 import { APIS, serves } from "../apis";
-import { figure, isEditing, type Member, type Overview, overview } from "../cluster";
+import {
+  failures,
+  figure,
+  isEditing,
+  isPageStale,
+  type Member,
+  type Overview,
+  overview,
+  polls,
+} from "../cluster";
 import * as format from "../format";
 import { certificateSeconds, entriesBehind, freeDiskBytes, leaderOf, nameOf, problemOf } from "../health";
 import { sum, timeline } from "../timeline";
+import { ActionStatus, useAction } from "./action";
+import { ConsoleLink } from "./outage";
 import { Command, Facts, Section } from "./parts";
 
 function roleOf(member: Member, found: Overview): string {
+  if (isPageStale.value) {
+    return member.id === found.member_id && failures.value > 0 ? "unreachable" : "unknown";
+  }
   if (member.error !== null) {
     return member.name === "" ? "not started" : "unreachable";
   }
@@ -38,19 +54,44 @@ function usage(member: Member, name: string, limitName: string): string {
 const optional = (value: number | null | undefined, text: (value: number) => string): string =>
   value === null || value === undefined ? "–" : text(value);
 
-/** Transfers leadership to `member`. Only the leader can do this, so the page must come from the leader. */
+function transfer(leader: Member, member: Member): Task {
+  const name = nameOf(member);
+  return {
+    name: `Make ${name} the leader`,
+    question: {
+      title: `Make ${name} the leader instead of ${nameOf(leader)}?`,
+      details: <p>Writes pause for a moment.</p>,
+      verb: "Make leader",
+    },
+    // The member refuses this if it is no longer the leader.
+    work: async () => {
+      await post("v3/maintenance/transfer-leadership", { targetID: BigInt(`0x${member.id}`).toString() });
+      polls.refresh();
+      return `Leadership was transferred to ${name}.`;
+    },
+  };
+}
+
+/** Transfers leadership to `member`. Only the leader can do this, so another member's page links to the leader's. */
 function MakeLeader({ member, found }: { member: Member; found: Overview }) {
-  const leader = leaderOf(found);
-  const isPossible = leader?.id === found.member_id && member.error === null && !member.is_learner;
-  if (!isEditing.value || !isPossible || leader?.id === member.id) {
-    return null;
-  }
-  const target = BigInt(`0x${member.id}`).toString();
-  const lead = () => post("v3/maintenance/transfer-leadership", { targetID: target }).catch(() => undefined);
+  const action = useAction();
+  const leader = isPageStale.value ? undefined : leaderOf(found);
+  const isPossible = leader && leader.id !== member.id && member.error === null && !member.is_learner;
   return (
-    <button type="button" onClick={lead}>
-      Make leader
-    </button>
+    <>
+      {isPossible && leader.id === found.member_id && (
+        <button type="button" disabled={action.isBusy} onClick={() => action.run(transfer(leader, member))}>
+          Make leader
+        </button>
+      )}
+      {isPossible && leader.id !== found.member_id && (
+        <p class="elsewhere">
+          <ConsoleLink member={leader} text={`Make leader on ${nameOf(leader)}'s page`} />
+          <Command text={`quoratectl move-leader ${member.id}`} />
+        </p>
+      )}
+      <ActionStatus of={action} />
+    </>
   );
 }
 
@@ -85,9 +126,13 @@ function Card({ member, found }: { member: Member; found: Overview }) {
         {member.id === found.member_id && " · serves this page"}
       </p>
       {apis.length > 0 && <p class="faint">Serves {apis.join(", ")}</p>}
-      {problem && <p class="error">{problem}</p>}
-      {member.error === null ? <Facts facts={facts} class="grid" /> : <p class="error">{member.error}</p>}
-      <MakeLeader member={member} found={found} />
+      {!isPageStale.value && (
+        <>
+          {problem && <p class="error">{problem}</p>}
+          {member.error === null ? <Facts facts={facts} class="grid" /> : <p class="error">{member.error}</p>}
+        </>
+      )}
+      {isEditing.value && <MakeLeader member={member} found={found} />}
     </li>
   );
 }

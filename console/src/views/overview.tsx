@@ -1,23 +1,12 @@
 /** The first page: the load of each API, the members, and the last hour of the cluster. */
-import { useEffect } from "preact/hooks";
 import { APIS, type Api, serversOf } from "../apis";
 import { figure, overview } from "../cluster";
 import * as format from "../format";
 import { largest, pollTimeline, type Sample, STEP_SECONDS, seriesOf, sum, timeline } from "../timeline";
 import { Chart } from "./chart";
+import { Staleness, useLoaded } from "./loading";
 import { MembersView } from "./members";
 import { Section } from "./parts";
-
-/** Keeps the timeline current while the page is shown. */
-function useTimeline(): void {
-  useEffect(() => {
-    // After a failure, the charts keep their data, and the health section reports the problem.
-    const poll = () => document.hidden || pollTimeline().catch(() => undefined);
-    poll();
-    const timer = setInterval(poll, STEP_SECONDS * 1000);
-    return () => clearInterval(timer);
-  }, []);
-}
 
 function ApiCard({ api, index }: { api: Api; index: number }) {
   const [server] = serversOf(overview.value, api);
@@ -36,7 +25,7 @@ function ApiCard({ api, index }: { api: Api; index: number }) {
 }
 
 export function OverviewPage() {
-  useTimeline();
+  const loaded = useLoaded(pollTimeline, [], { everyMs: STEP_SECONDS * 1000 });
   const highest = (value: (sample: Sample) => number | undefined) => seriesOf(timeline.value, value, largest);
   const events = seriesOf(timeline.value, (sample) => sample.events, sum);
   return (
@@ -46,6 +35,7 @@ export function OverviewPage() {
       </ul>
       <MembersView />
       <Section id="rates" title="Whole cluster">
+        <Staleness of={loaded} hasData />
         <div class="charts">
           <Chart title="Writes, all APIs" series={highest((it) => it.writes)} format={format.perSecond} />
           <Chart title="Watch events" series={events} format={format.perSecond} />

@@ -10,13 +10,13 @@ const COMMAND_LENGTH_MAX = 4096;
 
 /** A command for a terminal, with a button that copies it where browsers allow that. */
 export function Command({ text }: { text: string }) {
-  const [isCopied, setCopied] = useState(false);
+  const [label, setLabel] = useState("Copy");
   const copy = async () => {
-    await navigator.clipboard.writeText(text);
-    setCopied(true);
-    setTimeout(() => setCopied(false), 1500);
+    const written = navigator.clipboard.writeText(text);
+    setLabel(await written.then(() => "Copied").catch(() => "Not copied"));
+    setTimeout(() => setLabel("Copy"), 1500);
   };
-  if (text.length > COMMAND_LENGTH_MAX) {
+  if (text === "" || text.length > COMMAND_LENGTH_MAX) {
     return null;
   }
   return (
@@ -28,7 +28,7 @@ export function Command({ text }: { text: string }) {
       </code>
       {navigator.clipboard && (
         <button type="button" class="quiet" onClick={copy} aria-label={`Copy the command ${text}`}>
-          {isCopied ? "Copied" : "Copy"}
+          {label}
         </button>
       )}
     </span>

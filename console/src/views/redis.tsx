@@ -1,15 +1,16 @@
 /** Redis keys with their types, times to live and values. The address is `#/redis/DATABASE/KEY`. */
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { grantsOf } from "../access";
 import type { Excerpt } from "../api";
-import { abbreviated, type Bytes, readable, shellWord } from "../bytes";
+import { abbreviated, type Bytes, shellWord } from "../bytes";
 import { ownMember, user } from "../cluster";
 import * as format from "../format";
 import * as redis from "../redis";
 import { address, rest } from "../route";
-import { useLoaded, usePager } from "./loading";
-import { Command, Detail, Facts, Problem } from "./parts";
+import { LoadStatus, useLoaded, usePager } from "./loading";
+import { Command, Detail, Facts } from "./parts";
 import { Choice, type Column, PagedTable, SearchForm } from "./table";
+import { Name, Text } from "./text";
 import { Value } from "./value";
 
 const keyAddress = (database: number, key: Bytes) => address("redis", `${database}/${key}` as Bytes);
@@ -28,7 +29,7 @@ const ttl = ({ ttl_ms }: redis.Key): string => (ttl_ms === null ? "none" : forma
 function Cut({ text }: { text: Excerpt | undefined }) {
   return (
     <>
-      {text && readable(text.bytes)}
+      {text && <Text bytes={text.bytes} />}
       {text && text.bytes.length < text.length && (
         <span class="faint">… {format.bytes(text.length)} in all</span>
       )}
@@ -70,6 +71,15 @@ const ELEMENT_COLUMNS: Record<string, Column<redis.Element>[]> = {
   ],
 };
 
+/** The names of an element's cells. After its id, a stream's entry has fields and values in turn. */
+const CELL_TITLES: Record<string, string[]> = {
+  hash: ["Field", "Value"],
+  list: ["Item"],
+  set: ["Member"],
+  zset: ["Member", "Score"],
+  stream: ["Id"],
+};
+
 const COMMANDS: Record<string, string> = {
   string: "GET $",
   hash: "HGETALL $",
@@ -84,23 +94,68 @@ interface KeyProps {
   name: Bytes;
 }
 
+/** The cells of an element as values, with their lines and their raw bytes. */
+function ElementView({
+  element,
+  titles,
+  close,
+}: {
+  element: redis.Element;
+  titles: string[];
+  close: () => void;
+}) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  return (
+    <dialog ref={dialog} class="panel element" aria-label="Element" onClose={close}>
+      <header>
+        <h2>Element</h2>
+        <button type="button" onClick={() => dialog.current?.close()}>
+          Close
+        </button>
+      </header>
+      {element.cells.map(({ bytes, length }, at) => (
+        <div key={at}>
+          <h3>{titles[at] ?? (at % 2 === 1 ? "Field" : "Value")}</h3>
+          <Value value={bytes} length={length} />
+        </div>
+      ))}
+    </dialog>
+  );
+}
+
 function Elements({ database, name, found }: KeyProps & { found: redis.Key }) {
   const pager = usePager<redis.Element, string>(
     (cursor) => redis.value(database, name, cursor),
     [found.type],
   );
-  const columns = ELEMENT_COLUMNS[found.type] ?? [];
-  return <PagedTable label="Elements" pager={pager} columns={columns} empty="Empty" total={found.length} />;
+  const [opened, setOpened] = useState<redis.Element | undefined>(undefined);
+  const open = (element: redis.Element) => (
+    <button type="button" class="link" onClick={() => setOpened(element)}>
+      Open
+    </button>
+  );
+  const columns = [...(ELEMENT_COLUMNS[found.type] ?? []), { title: "Raw", class: "number", cell: open }];
+  const titles = CELL_TITLES[found.type] ?? [];
+  return (
+    <>
+      <PagedTable label="Elements" pager={pager} columns={columns} empty="Empty" total={found.length} />
+      {opened && <ElementView element={opened} titles={titles} close={() => setOpened(undefined)} />}
+    </>
+  );
 }
 
 function KeyView({ database, name }: KeyProps) {
-  const { value, error } = useLoaded(() => redis.value(database, name), []);
+  const loaded = useLoaded(() => redis.value(database, name), []);
+  const { value, loadedAtMs = 0 } = loaded;
   const text = value?.key.type === "string" ? value.rows[0]?.cells[0] : undefined;
   const command = COMMANDS[value?.key.type ?? ""]?.replace("$", () => shellWord(name));
   return (
     <article aria-label={`Key ${abbreviated(name)}`}>
-      <h2 class="path">{abbreviated(name)}</h2>
-      <Problem error={error} />
+      <h2 class="path">
+        <Name bytes={name} />
+      </h2>
+      <LoadStatus of={loaded} />
       {value && (
         <>
           <Facts
@@ -108,6 +163,7 @@ function KeyView({ database, name }: KeyProps) {
               ["Type", value.key.type],
               ["Time to live", ttl(value.key)],
               ["Size", size(value.key)],
+              ["Read at", format.timeOfDay(loadedAtMs)],
             ]}
           />
           {text ? (
@@ -116,7 +172,9 @@ function KeyView({ database, name }: KeyProps) {
             <Elements {...{ database, name }} found={value.key} />
           )}
           <p class="same">
-            <Command text={`redis-cli ${database === 0 ? "" : `-n ${database} `}${command}`} />
+            {!name.includes("\0") && (
+              <Command text={`redis-cli ${database === 0 ? "" : `-n ${database} `}${command}`} />
+            )}
           </p>
         </>
       )}
@@ -143,7 +201,9 @@ function KeyList({ database, prefixes, search, type, selected }: ListProps) {
     name.bytes.length < name.length ? (
       <Cut text={name} />
     ) : (
-      <a href={keyAddress(database, name.bytes)}>{abbreviated(name.bytes) || '""'}</a>
+      <a href={keyAddress(database, name.bytes)}>
+        <Name bytes={name.bytes} />
+      </a>
     );
   const columns: Column<redis.Key>[] = [
     { title: "Key", class: "main code", cell: link },
@@ -187,15 +247,18 @@ export function RedisPage() {
           <p class="note">
             You may read
             {prefixes.map((prefix) => (
-              <code key={prefix}>{readable(prefix)}*</code>
+              <code key={prefix}>
+                <Text bytes={prefix} />*
+              </code>
             ))}
             {names.map((name) => (
               <a key={name} class="path" href={keyAddress(database, name)}>
-                {abbreviated(name)}
+                <Name bytes={name} />
               </a>
             ))}
           </p>
         )}
+        <LoadStatus of={grants} />
         {grants.value && <KeyList {...{ database, prefixes, search, type, selected }} />}
       </div>
       <Detail of={selected} hint="Choose a key to see its value.">

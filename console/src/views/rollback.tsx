@@ -1,12 +1,15 @@
 /** The review of a rollback, and the form that starts one for a time. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
-import { abbreviated, readable } from "../bytes";
+import { useEffect } from "preact/hooks";
+import { abbreviated } from "../bytes";
 import { count, plural, time } from "../format";
 import type { KeyChange, Scope } from "../history";
-import { apply, dryRun, endOfSecond, type Failure, failure, type Plan, type Target } from "../rollback";
-import { ChangeList } from "./change";
+import { apply, dryRun, endOfSecond, failure, isAlreadyDone, type Plan, type Target } from "../rollback";
+import { rangeName } from "../tree";
+import { useAction } from "./action";
+import { ReviewBox, ReviewedChanges } from "./review";
 import { RolloutLinks } from "./rollout";
+import { Name } from "./text";
 
 export function TimeForm({ review }: { review: (target: Target) => void }) {
   const submit = (event: SubmitEvent) => {
@@ -32,31 +35,12 @@ export function TimeForm({ review }: { review: (target: Target) => void }) {
   );
 }
 
-type Step =
-  | { name: "comparing" }
-  | { name: "review" | "applying"; plan: Plan }
-  | { name: "done"; revision: number; count: number; changes: KeyChange[] }
-  | ({ name: "failed" } & Failure);
-
-function statusOf(step: Step): string {
-  switch (step.name) {
-    case "comparing":
-      return "Comparing…";
-    case "review": {
-      if (step.plan.count === 0) {
-        return `Nothing to roll back: no key ${step.plan.leasedCount > 0 ? "without a lease " : ""}differs.`;
-      }
-      const kinds = Object.entries(step.plan.counts).filter(([, number]) => number > 0);
-      const parts = kinds.map(([kind, number]) => `${plural(number, "key")} will be ${kind}`);
-      return `${parts.join(", ")}.`;
-    }
-    case "applying":
-      return "Rolling back…";
-    case "done":
-      return `Rolled back ${plural(step.count, "key")} as revision ${count(step.revision)}.`;
-    case "failed":
-      return step.text;
+function summary({ count, counts, leasedCount }: Plan): string {
+  if (count === 0) {
+    return `Nothing to roll back: no key ${leasedCount > 0 ? "without a lease " : ""}differs.`;
   }
+  const kinds = Object.entries(counts).filter(([, number]) => number > 0);
+  return `${kinds.map(([kind, number]) => `${plural(number, "key")} will be ${kind}`).join(", ")}.`;
 }
 
 interface ReviewProps {
@@ -67,43 +51,48 @@ interface ReviewProps {
 
 /** Shows what a rollback to `target` would change, and applies it once the user confirms. */
 export function Review({ scope, target, close }: ReviewProps) {
-  const state = useSignal<Step>({ name: "comparing" });
-  const compare = async () => {
-    state.value = { name: "comparing" };
-    try {
-      state.value = { name: "review", plan: await dryRun(scope, target) };
-    } catch (error) {
-      state.value = { name: "failed", ...failure(error, false) };
-    }
-  };
-  const confirm = async (plan: Plan) => {
-    state.value = { name: "applying", plan };
-    try {
-      state.value = { name: "done", changes: plan.changes, ...(await apply(scope, plan)) };
-    } catch (error) {
-      state.value = { name: "failed", ...failure(error, true) };
-    }
-  };
-  useEffect(() => void compare(), []);
-  const step = state.value;
-  // Each step removes the button that was pressed, so the box takes the focus.
-  const box = useRef<HTMLDivElement>(null);
-  useLayoutEffect(() => box.current?.focus(), [step.name]);
-
-  const plan = "plan" in step ? step.plan : undefined;
-  const isAsking = step.name === "review" && step.plan.count > 0 && step.plan.siblings.length === 0;
+  const action = useAction();
+  const reviewed = useSignal<Plan | undefined>(undefined);
+  const written = useSignal<KeyChange[] | undefined>(undefined);
+  const subject = scope.end === undefined ? abbreviated(scope.key) : rangeName(scope.key, scope.end);
   const goal = "revision" in target ? `revision ${count(target.revision)}` : time(target.timeMs);
-  const onKeyDown = (event: KeyboardEvent) => event.key === "Escape" && step.name !== "applying" && close();
+  const name = `Roll back ${subject} to ${goal}`;
+  const compare = async (progress: (text: string) => void) => {
+    progress("Comparing…");
+    const plan = await dryRun(scope, target).catch((error) => Promise.reject(failure(error, false)));
+    reviewed.value = plan;
+    return summary(plan);
+  };
+  const review = () => action.run({ name, isHarmless: true, work: compare });
+  const confirm = (plan: Plan) => {
+    const work = async (progress: (text: string) => void) => {
+      progress("Rolling back…");
+      reviewed.value = undefined;
+      try {
+        const done = await apply(scope, plan);
+        written.value = plan.changes;
+        return `Rolled back ${plural(done.count, "key")} as revision ${count(done.revision)}.`;
+      } catch (error) {
+        if (await isAlreadyDone(scope, plan, error)) {
+          return `The keys are now as they were at revision ${count(plan.revision)}.`;
+        }
+        throw failure(error, true);
+      }
+    };
+    action.run({ name, work });
+  };
+  useEffect(() => void review(), []);
+  const plan = reviewed.value;
+  const isPossible = plan !== undefined && plan.count > 0 && plan.siblings.length === 0;
   return (
-    <div class="review" role="dialog" aria-labelledby="review" tabIndex={-1} ref={box} onKeyDown={onKeyDown}>
-      <h5 id="review">
-        Roll back to {goal}
-        {plan && "timeMs" in target && ` (revision ${count(plan.revision)})`}
-      </h5>
-      <p role="status" class={step.name === "failed" ? "error" : ""}>
-        {statusOf(step)}
-      </p>
-      {step.name === "done" && <RolloutLinks written={step.changes} />}
+    <ReviewBox
+      title={plan && "timeMs" in target ? `${name} (revision ${count(plan.revision)})` : name}
+      confirmation={
+        isPossible ? { text: `Roll back ${plural(plan.count, "key")}`, act: () => confirm(plan) } : undefined
+      }
+      {...{ action, review, close }}
+    >
+      {written.value && <RolloutLinks written={written.value} />}
       {plan && <PlanView plan={plan} />}
       {plan?.siblings[0] && (
         <p role="alert" class="error">
@@ -111,24 +100,7 @@ export function Review({ scope, target, close }: ReviewProps) {
           as {abbreviated(plan.siblings[0])}, because the prefix does not end with a slash.
         </p>
       )}
-      <p class="buttons">
-        {plan && isAsking && (
-          <button type="button" class="danger" onClick={() => confirm(plan)}>
-            Roll back {plural(plan.count, "key")}
-          </button>
-        )}
-        {step.name === "failed" && step.mayRetry && (
-          <button type="button" onClick={compare}>
-            Review again
-          </button>
-        )}
-        {step.name !== "applying" && (
-          <button type="button" onClick={close}>
-            {isAsking || step.name === "comparing" ? "Cancel" : "Close"}
-          </button>
-        )}
-      </p>
-    </div>
+    </ReviewBox>
   );
 }
 
@@ -136,18 +108,18 @@ function PlanView({ plan }: { plan: Plan }) {
   const { changes, leasedKeys, leasedCount } = plan;
   return (
     <>
-      <ChangeList changes={changes} hasKeys />
-      {plan.count > changes.length && (
-        <p class="faint">
-          The first {changes.length} of {plural(plan.count, "key")} are listed.
-        </p>
+      <ReviewedChanges changes={changes} />
+      {plan.reportCount > 0 && (
+        <p class="faint">Left alone: {plural(plan.reportCount, "key")} below quorate-reports:</p>
       )}
       {leasedCount > 0 && (
         <details class="leased" open={leasedCount <= 10}>
           <summary>Left alone because of a lease: {plural(leasedCount, "key")}</summary>
           <ul class="path">
             {leasedKeys.map((key) => (
-              <li key={key}>{readable(key)}</li>
+              <li key={key}>
+                <Name bytes={key} />
+              </li>
             ))}
           </ul>
           {leasedCount > leasedKeys.length && <p class="faint">The first {leasedKeys.length} are listed.</p>}

@@ -1,10 +1,7 @@
 /** Which machines have applied the settings of each prefix, and whose turn it is. */
-import { useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
-import { abbreviated, type Bytes, readableText } from "../bytes";
+import { abbreviated, type Bytes } from "../bytes";
 import { user } from "../cluster";
 import { count, plural } from "../format";
-import type { Loaded } from "../loader";
 import {
   followedPrefixes,
   type Report,
@@ -15,10 +12,12 @@ import {
   type Turn,
 } from "../rollout";
 import { address, rest } from "../route";
-import { useLoaded } from "./loading";
-import { Command, PageHeader, Problem, Section, useShort } from "./parts";
+import { LoadStatus, useLoaded } from "./loading";
+import { Command, PageHeader, Section, useShort } from "./parts";
+import { Lines, Name } from "./text";
 
-const POLL_MS = 2000;
+/** The reports of a large fleet take long to read, so they are read less often. */
+const pauseMs = (tookMs: number): number => Math.max(2000, 5 * tookMs);
 
 /** The lengths of the lists until the user asks for more. */
 const REPORTS_SHOWN = 50;
@@ -36,29 +35,6 @@ const EVENTS: Record<Turn["state"], string> = {
   malformed: "is a malformed turn",
 };
 
-/** Polls the reports while the page is open. */
-function useRollouts(): Partial<Loaded<Rollout[]>> {
-  const state = useSignal<Partial<Loaded<Rollout[]>>>({});
-  useEffect(() => {
-    let isOpen = true;
-    const poll = async () => {
-      if (isOpen) {
-        const begun = performance.now();
-        state.value = await readRollouts(user.peek() ?? null).then(
-          (value) => ({ value }),
-          (error) => ({ error }),
-        );
-        setTimeout(poll, Math.max(POLL_MS, 5 * (performance.now() - begun)));
-      }
-    };
-    poll();
-    return () => {
-      isOpen = false;
-    };
-  }, [state]);
-  return state.value;
-}
-
 function summary(reports: Report[]): string {
   const parts = STATUSES.flatMap((status) => {
     const { length } = reports.filter((report) => report.status === status);
@@ -75,7 +51,11 @@ function Failure({ prefix, turn }: { prefix: Bytes; turn: Turn }) {
         <strong>{abbreviated(turn.name)}</strong> {EVENTS[turn.state]}.
         {!turn.hasStoppedRollout && " No other machine gets a turn meanwhile."}
       </p>
-      {turn.error && <p>{readableText(turn.error)}</p>}
+      {turn.error && (
+        <p>
+          <Lines text={turn.error.trimEnd()} />
+        </p>
+      )}
       {turn.hasStoppedRollout && (
         <p>
           Correct the settings, or give up on this machine:{" "}
@@ -116,7 +96,9 @@ function ReportRow({ name, status, revision, error, isGivenUp }: Report) {
   return (
     <tr>
       <td class="wrapped identifier">
-        <span>{abbreviated(name)}</span>
+        <span>
+          <Name bytes={name} />
+        </span>
       </td>
       <td>
         <span class="pills">
@@ -125,7 +107,7 @@ function ReportRow({ name, status, revision, error, isGivenUp }: Report) {
         </span>
       </td>
       <td>{revision > 0 ? revision : "none"}</td>
-      <td class="wrapped">{readableText(error ?? "")}</td>
+      <td class="wrapped">{error && <Lines text={error.trimEnd()} />}</td>
     </tr>
   );
 }
@@ -159,13 +141,13 @@ function RolloutView({ id, rollout }: { id: string; rollout: Rollout }) {
 
 /** All rollouts, or only that of the prefix in the address. */
 export function RolloutPage() {
-  const { value: all, error } = useRollouts();
+  const loaded = useLoaded(() => readRollouts(user.peek() ?? null), [], { everyMs: pauseMs });
   const chosen = rest.value;
-  const rollouts = all?.filter(({ prefix }) => chosen === "" || prefix === chosen);
+  const rollouts = loaded.value?.filter(({ prefix }) => chosen === "" || prefix === chosen);
   return (
     <>
       <PageHeader title="Rollouts">{chosen !== "" && <a href="#/rollouts">All prefixes</a>}</PageHeader>
-      <Problem error={error} />
+      <LoadStatus of={loaded} />
       {rollouts?.length === 0 && (
         <p class="empty path">
           There are no reports {chosen !== "" && `for ${abbreviated(chosen)} `}that you may read. With{" "}

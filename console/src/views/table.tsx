@@ -1,7 +1,7 @@
 /** A table with pages, and the search field above it. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { count } from "../format";
+import { count, timeOfDay } from "../format";
 import type { Pager } from "../pager";
 import { refreshes, Staleness } from "./loading";
 
@@ -25,7 +25,7 @@ interface TableProps<Row, Cursor> {
 
 export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
   const { label, pager, columns, empty, isSelected, total } = props;
-  const { rows, offset, isLoading, hasPrevious, hasNext } = pager.page.value;
+  const { rows, offset, isLoading, isOld, hasPrevious, hasNext } = pager.page.value;
   const loaded = pager.loader.state.value;
   const box = useRef<HTMLElement>(null);
   useEffect(() => box.current?.scrollTo({ top: 0 }), [pager, offset]);
@@ -34,10 +34,11 @@ export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
     : hasPrevious
       ? "No more"
       : empty;
+  const readAt = !isLoading && loaded.loadedAtMs && `read at ${timeOfDay(loaded.loadedAtMs)}`;
   const range = `${count(offset + 1)}–${count(offset + rows.length)}${total ? ` of ${count(total)}` : ""}`;
   return (
     <div class="list">
-      <Staleness of={loaded} hasData={rows.length > 0} />
+      <Staleness of={loaded} hasData={isOld} />
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus */}
       <section class="rows" ref={box} tabIndex={0} aria-label={label} aria-busy={isLoading}>
         {rows.length > 0 && (
@@ -69,6 +70,7 @@ export function PagedTable<Row, Cursor>(props: TableProps<Row, Cursor>) {
       {(rows.length > 0 || hasPrevious || hasNext) && (
         <div class="paging repeats">
           <span role="status">{isLoading ? "Loading…" : rows.length > 0 && range}</span>
+          <span class="read">{readAt}</span>
           {(hasPrevious || hasNext || isLoading) && (
             <>
               <button type="button" disabled={!hasPrevious} onClick={() => pager.previous()}>

@@ -1,5 +1,5 @@
 /** Users' text, with marks for what could not be seen otherwise. Where only a string fits, use `readable`. */
-import { type Bytes, fromText, lineParts } from "../bytes";
+import { type Bytes, fromText, lineParts, nameParts } from "../bytes";
 import type { Token } from "../highlight";
 import { type Mark, marksOf, split } from "../marks";
 
@@ -14,18 +14,27 @@ function marked(parts: (string | Mark)[], isBlock: boolean) {
         {part.character}
       </span>
     ) : (
-      <span key={at} class="mark">
+      <span key={at} class={part.sign === "→" ? "mark tab" : "mark"}>
         {part.sign}
       </span>
     );
   });
 }
 
+const line = (parts: (string | Mark)[]) =>
+  parts.length === 0 ? <span class="mark nothing">empty</span> : marked(parts, false);
+
 /** A name or a short value on one line, from its `bytes` or its `text`. */
 export function Text(props: { bytes: Bytes } | { text: string }) {
   const bytes = "bytes" in props ? props.bytes : fromText(props.text);
-  return bytes === "" ? <span class="mark nothing">empty</span> : marked(lineParts(bytes), false);
+  return line(lineParts(bytes));
 }
+
+/** Like `Text`, for a name that may have megabytes. */
+export const Name = ({ bytes }: { bytes: Bytes }) => line(nameParts(bytes));
+
+/** A line of a difference. All marks are text here, so that a copy of the difference shows them, too. */
+export const MarkedLine = ({ text }: { text: string }) => marked(split(text, marksOf(text, "block")), false);
 
 /** Text that keeps its lines and indentation. `tokens` add up to `text`, and colour it. */
 export function Lines({

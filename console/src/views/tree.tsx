@@ -1,8 +1,11 @@
 /** The tree of keys. Only visible rows are in the DOM, and one of them has the keyboard focus. */
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { count, plural } from "../format";
+import type { Bytes } from "../bytes";
+import { count, plural, sentence } from "../format";
 import type { Scope } from "../history";
+import { RETRY_MS } from "../loader";
 import { type Entry, type Folder, type KeyTree, prefixName, type Row } from "../tree";
+import { Name } from "./text";
 
 /** Touch screens need taller rows. */
 const ROW_PIXELS = matchMedia("(pointer: coarse)").matches ? 40 : 28;
@@ -11,7 +14,7 @@ const SPARE_ROWS = 10;
 /** How long a change is highlighted. */
 const FLASH_MS = 2500;
 
-const NOTES = { more: "Loading more…", loading: "Loading…", empty: "No keys", error: "" };
+const NOTES = { more: "Loading more…", loading: "Loading…", empty: "No keys" };
 
 interface TreeProps {
   tree: KeyTree;
@@ -118,6 +121,33 @@ function press(key: string, { tree, rows, active, page, use }: Navigation): numb
   return target(key, active, rows, page);
 }
 
+/** Loads the next page of each folder whose end is in sight, and retries one that has failed. */
+function useMissingRows(tree: KeyTree, inSight: Row[]): void {
+  useEffect(() => {
+    for (const row of inSight) {
+      if (row.note === "more") {
+        tree.loadMore(row.entry as Folder);
+      }
+    }
+  });
+  const failed = inSight.map((row) => row.entry as Folder).find((it) => it.error?.mayPass);
+  useEffect(() => {
+    const timer = failed && setTimeout(() => tree.loadMore(failed), RETRY_MS);
+    return () => clearTimeout(timer);
+  }, [failed, failed?.error]);
+}
+
+function textOf({ entry, parent, note }: Row) {
+  if (note) {
+    return note === "error" ? `${sentence((entry as Folder).error?.text ?? "")} Try again.` : NOTES[note];
+  }
+  return parent ? (
+    <Name bytes={entry.path.slice(parent.path.length) as Bytes} />
+  ) : (
+    prefixName(entry, undefined)
+  );
+}
+
 export function TreeView({ tree, selected, select }: TreeProps) {
   const version = tree.version.value;
   const rows = useMemo(() => tree.rows(), [tree, version]);
@@ -135,13 +165,7 @@ export function TreeView({ tree, selected, select }: TreeProps) {
       show(selectedAt);
     }
   }, [selectedAt >= 0, selected?.key, selected?.end]);
-  useEffect(() => {
-    for (const row of inSight) {
-      if (row.note === "more") {
-        tree.loadMore(row.entry as Folder);
-      }
-    }
-  });
+  useMissingRows(tree, inSight);
   const use = (row: Row) => {
     if (row.note === "error") {
       tree.loadMore(row.entry as Folder);
@@ -200,11 +224,10 @@ interface RowProps {
 }
 
 function RowView({ row, index, isSelected, isActive, use }: RowProps) {
-  const { entry, level, parent, note } = row;
+  const { entry, level, note } = row;
   const isFolder = note === undefined && entry.kind === "folder";
-  const isFresh = note === undefined && performance.now() - entry.changedAt < FLASH_MS;
+  const isFresh = note === undefined && entry.changedAt > 0 && performance.now() - entry.changedAt < FLASH_MS;
   const classes = ["row", isActive && "active", isSelected && "selected", isFolder && "folder"];
-  const text = note ? NOTES[note] || `${(entry as Folder).error} (try again)` : prefixName(entry, parent);
   return (
     // biome-ignore lint/a11y/useKeyWithClickEvents: the tree handles all key presses for its rows
     // biome-ignore lint/a11y/useFocusableInteractive: the tree has the focus instead
@@ -229,7 +252,7 @@ function RowView({ row, index, isSelected, isActive, use }: RowProps) {
         key={isFresh ? entry.changedAt : 0}
         class={`name ${isFresh ? "fresh" : ""} ${note ? "faint" : ""}`}
       >
-        {text}
+        {textOf(row)}
       </span>
       {isFolder && entry.keys !== undefined && (
         <span class="faint" role="img" aria-label={plural(entry.keys, "key")}>

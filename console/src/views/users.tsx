@@ -1,8 +1,8 @@
 /** Users and roles. Root sees all of them. Other users see themselves and their own roles, as in the API. */
 import { useMemo, useState } from "preact/hooks";
 import { type Grant, grantsOfRole, rolesOf } from "../access";
-import { ApiError, messageOf, post } from "../api";
-import { type Bytes, OPEN_END, prefixEnd, readable, readableText } from "../bytes";
+import { ApiError, isRefusal, messageOf, post } from "../api";
+import { type Bytes, OPEN_END, prefixEnd, readable } from "../bytes";
 import { user } from "../cluster";
 import { sliced } from "../pager";
 import { restText, textAddress } from "../route";
@@ -10,6 +10,7 @@ import { RefreshButton } from "./api";
 import { refreshes, useLoaded, usePager } from "./loading";
 import { Command, PageHeader, Section } from "./parts";
 import { type Column, PagedTable, SearchForm } from "./table";
+import { Text } from "./text";
 
 /** The number of roles that are shown for a user, and of permissions for a role that is not opened. */
 const SHOWN_MAX = 20;
@@ -32,9 +33,10 @@ function subjectOf({ start, end }: Grant): [string, string] {
   }
   const [pattern, api] = NAMESPACES.find(([it]) => it.test(start)) ?? [/^/, "etcd"];
   const name = readable(start.replace(pattern, "") as Bytes);
+  // A star that ends a single name is escaped, or the name would look like a prefix.
   return [
     pattern.exec(start)?.[0].replace(pattern, api) ?? api,
-    end === prefixEnd(start) ? `${name}*` : name,
+    end === prefixEnd(start) ? `${name}*` : name.replace(/\*$/, "\\x2a"),
   ];
 }
 
@@ -71,7 +73,7 @@ function Roles({ roles }: { roles: string[] }) {
       {roles.length === 0 && <span class="faint">none</span>}
       {roles.map((role) => (
         <a key={role} class="pill string" href={textAddress("users", role)}>
-          {readableText(role)}
+          <Text text={role} />
         </a>
       ))}
     </span>
@@ -102,20 +104,32 @@ function NameList<Details>({ noun, own, details, column, only = "" }: ListProps<
       error instanceof ApiError && error.status === 403 && user.value
         ? own(user.value)
         : Promise.reject(error);
-    return () => (names ??= list().catch(fallBack));
+    const forget = (error: unknown) => {
+      names = undefined;
+      throw error;
+    };
+    return () => (names ??= list().catch(fallBack).catch(forget));
   }, [refreshes.value]);
   const matches = (name: string) =>
     search === undefined && only ? name === only : name.toLowerCase().includes(search?.toLowerCase() ?? "");
   const describe = (name: string): Promise<Row<Details>> =>
     details(name).then(
       (found) => ({ name, details: found }),
-      (error) => ({ name, error: messageOf(error) }),
+      (error) => (isRefusal(error) ? { name, error: messageOf(error) } : Promise.reject(error)),
     );
   const matching = async () => (await all()).filter(matches);
   const pager = usePager(sliced(matching, describe), [all, search]);
   const total = useLoaded(matching, [all, search]).value?.length;
   const columns: Column<Row<Details>>[] = [
-    { title: "Name", class: "code wrapped identifier", cell: (row) => <span>{readableText(row.name)}</span> },
+    {
+      title: "Name",
+      class: "code wrapped identifier",
+      cell: (row) => (
+        <span>
+          <Text text={row.name} />
+        </span>
+      ),
+    },
     {
       ...column,
       cell: (row, at) =>

@@ -1,77 +1,99 @@
-/** The value of a key, and the difference between two values. */
+/** The value of a key, and the difference between two values. Each can be shown as raw text and as bytes. */
 import type { ComponentChildren } from "preact";
-import { useMemo } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import type { Bytes } from "../bytes";
 import * as format from "../format";
 import { tokens } from "../highlight";
-import { difference, SHOWN_MAX, shown } from "../values";
+import { commonViews, difference, SHOWN_MAX, shown, type View } from "../values";
+import { Lines, MarkedLine } from "./text";
 
-interface ScrolledProps {
+const LINE_CLASSES = { "+": "added", "−": "removed", " ": undefined, "…": "faint" };
+
+interface BoxProps {
   label: string;
-  isDifference?: boolean;
+  class?: string;
+  footer: ComponentChildren;
   children: ComponentChildren;
 }
 
 /** Text in a box that can be scrolled, also by the keyboard. */
-function Scrolled({ label, isDifference = false, children }: ScrolledProps) {
+function Box({ label, class: kind = "", footer, children }: BoxProps) {
   return (
-    // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus
-    <section class={isDifference ? "text difference" : "text"} tabIndex={0} aria-label={label}>
-      <pre>{children}</pre>
-    </section>
+    <div class="value">
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard scrolls only what has the focus */}
+      <section class={`text ${kind}`} tabIndex={0} aria-label={label}>
+        <pre>{children}</pre>
+      </section>
+      <p class="format repeats">{footer}</p>
+    </div>
   );
+}
+
+/** The view that the user has chosen among `views`, and the buttons to choose one. */
+function useView(views: [View, ...View[]]) {
+  const [chosen, choose] = useState<View | undefined>(undefined);
+  const view = chosen && views.includes(chosen) ? chosen : views[0];
+  const buttons = views.map((it) => (
+    <button key={it} type="button" aria-pressed={it === view} onClick={() => choose(it)}>
+      {it}
+    </button>
+  ));
+  return { view, buttons };
 }
 
 /** `length` is the length of the whole value, if `value` is only its beginning. */
 export function Value({ value, length = value.length }: { value: Bytes; length?: number }) {
-  const { content, kind, isCut } = useMemo(() => {
-    const { text, format: kind, syntax, isCut } = shown(value);
-    const content =
-      syntax &&
-      tokens(text, syntax).map((it, at) =>
-        it.kind ? (
-          <span key={at} class={`token ${it.kind}`}>
-            {it.text}
-          </span>
-        ) : (
-          it.text
-        ),
-      );
-    return { content: content ?? text, kind, isCut };
-  }, [value]);
-  const part = `only the first ${format.bytes(kind === "binary" ? SHOWN_MAX / 4 : SHOWN_MAX)}`;
-  const notes = [kind !== "text" && kind, (isCut || value.length < length) && part].filter(Boolean);
+  const found = useMemo(() => shown(value), [value]);
+  const { view, buttons } = useView(found.views);
+  const [lengthMax, setLengthMax] = useState(SHOWN_MAX);
+  const { content, isCut } = useMemo(() => {
+    const whole = found.text(view, lengthMax);
+    const text = whole.slice(0, lengthMax);
+    const syntax = found.syntax(view);
+    const content = view === "Hex" ? text : <Lines text={text} tokens={syntax && tokens(text, syntax)} />;
+    return { content, isCut: text.length < whole.length };
+  }, [found, view, lengthMax]);
+  const notes = [
+    found.format !== "text" && found.format,
+    isCut && "only the beginning",
+    !isCut &&
+      value.length < length &&
+      `only the first ${format.bytes(value.length)} of ${format.bytes(length)}`,
+  ];
+  const footer = (
+    <>
+      <span>{notes.filter(Boolean).join(", ")}</span>
+      {isCut && (
+        <button type="button" onClick={() => setLengthMax(4 * lengthMax)}>
+          Show more
+        </button>
+      )}
+      {value !== "" && buttons}
+    </>
+  );
   return (
-    <div class="value">
-      <Scrolled label="Value">{value === "" ? <span class="faint">empty</span> : content}</Scrolled>
-      {notes.length > 0 && <p class="format">{notes.join(", ")}</p>}
-    </div>
+    <Box label="Value" class={view === "Hex" ? "hex" : ""} footer={footer}>
+      {value === "" ? <span class="mark nothing">empty</span> : content}
+    </Box>
   );
 }
 
 /** Two values as one text, in which removed and added lines are marked by a sign and a colour. */
 export function Difference({ before, after }: { before: Bytes; after: Bytes }) {
-  const changes = useMemo(() => difference(before, after), [before, after]);
-  const isCut = useMemo(() => shown(before).isCut || shown(after).isCut, [before, after]);
-  if (changes === undefined) {
-    return <p class="faint">The two versions differ too much to be compared.</p>;
-  }
-  const lines = changes.flatMap(({ value, added, removed }) => {
-    const sign = added ? "+" : removed ? "−" : " ";
-    return value
-      .replace(/\n$/, "")
-      .split("\n")
-      .map((text) => ({ sign, text }));
-  });
-  return (
-    <Scrolled label="What changed" isDifference>
-      {before === after && <span class="faint">The value is the same.{"\n"}</span>}
-      {isCut && <span class="faint">Only the beginnings of these long values are compared.{"\n"}</span>}
-      {lines.map(({ sign, text }, index) => (
-        <span key={index} class={sign === "+" ? "added" : sign === " " ? "" : "removed"}>
-          {`${sign} ${text}\n`}
+  const { view, buttons } = useView(useMemo(() => commonViews(before, after), [before, after]));
+  const content = useMemo(
+    () =>
+      difference(before, after, view).map(({ sign, text }, index) => (
+        <span key={index} class={LINE_CLASSES[sign]}>
+          {sign} {view === "Hex" ? text : <MarkedLine text={text} />}
+          {"\n"}
         </span>
-      ))}
-    </Scrolled>
+      )),
+    [before, after, view],
+  );
+  return (
+    <Box label="What changed" class={view === "Hex" ? "difference hex" : "difference"} footer={buttons}>
+      {content}
+    </Box>
   );
 }

@@ -105,7 +105,7 @@ async function keys(browser) {
   await page.getByRole("button", { name: "Edit", exact: true }).click();
   await page.getByLabel("New value").fill("mine");
   await put("/app/new", "theirs");
-  await page.getByRole("button", { name: "Save" }).click();
+  await button(page, "Save").click();
   await page.getByText("Nothing was saved").waitFor();
   await page.getByRole("button", { name: "Save mine instead" }).click();
   await page.getByText("Saved.", { exact: true }).waitFor();

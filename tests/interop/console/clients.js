@@ -19,6 +19,14 @@ export async function call(path, body, token = undefined) {
 
 export const put = (key, value, more = {}) => call("kv/put", { key: base64(key), value: base64(value), ...more });
 
+/** The value of a key as text; undefined if the key does not exist. */
+export async function get(key) {
+  const { kvs } = await call("kv/range", { key: base64(key) });
+  return kvs && Buffer.from(kvs[0].value ?? "", "base64").toString();
+}
+
+export const remove = (key) => call("kv/deleterange", { key: base64(key) });
+
 async function open(address) {
   const socket = connect(Number(address.split(":").at(-1)), "127.0.0.1");
   await once(socket, "connect");

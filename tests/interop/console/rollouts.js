@@ -1,15 +1,12 @@
 // Tests the page of rollouts, with reports and turns that are written as the manual describes them, and the edits that
 // lead to it.
 import assert from "node:assert/strict";
-import { base64, call, endpoints, put } from "./clients.js";
+import { base64, call, endpoints, get, put, remove } from "./clients.js";
 import { SCRIPT } from "./data.js";
 import { button, checkLooks, close, goTo, link, open } from "./support.js";
 
 const REPORTS = "quorate-reports:rollout/#";
 const LONG_ERROR = "nginx: [emerg] invalid number of arguments in /etc/nginx/conf.d/site.conf:12 ".repeat(6);
-
-const remove = (key) => call("kv/deleterange", { key: base64(key) });
-const storedValue = async (key) => atob((await call("kv/range", { key: base64(key) })).kvs[0].value);
 
 const turn = (slot, name, changes = {}) =>
   put(`${REPORTS}/turns/${slot}`, JSON.stringify({ name, id: "9f", seen_revision: 1, seen_keys: 1, ...changes }));
@@ -38,13 +35,13 @@ async function edits(page) {
   await button(page, "Save").click();
   await page.getByRole("alertdialog", { name: "The old value is JSON, but the new one is not." }).waitFor();
   await checkLooks(page, "1440-broken-json");
-  await button(page, "Cancel").click();
+  await button(page.getByRole("alertdialog"), "Cancel").click();
   assert.equal(await page.getByLabel("New value").inputValue(), '{"rate": 10,');
-  assert.equal(await storedValue("rollout/a"), '{"rate": 5}');
+  assert.equal(await get("rollout/a"), '{"rate": 5}');
   await button(page, "Save").click();
   await button(page, "Save anyway").click();
   await follow(page).waitFor();
-  assert.equal(await storedValue("rollout/a"), '{"rate": 10,');
+  assert.equal(await get("rollout/a"), '{"rate": 10,');
 
   const dialog = page.getByRole("dialog");
   await page.getByText('+ {"rate": 10,').waitFor();

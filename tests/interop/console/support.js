@@ -76,3 +76,22 @@ export async function checkLooks(page, name, skipped = "noscript") {
   const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
   assert.deepEqual(found, [], name);
 }
+
+/** Checks the looks of the page as it is now: on a phone and on a wide screen, in both colour schemes. */
+export async function checkLayouts(page, name) {
+  for (const [width, colorScheme] of [[390, "dark"], [1440, "light"]]) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.emulateMedia({ colorScheme });
+    await checkLooks(page, `${width}-${colorScheme}-${name}`);
+  }
+}
+
+/** Opens a page with editing on. */
+export async function openEditing(browser, url, address) {
+  const page = await open(browser, url, { address, bypassCSP: true });
+  await page.getByLabel("Editing").check();
+  return page;
+}
+
+/** Waits for an outcome in `state` that contains `text`. */
+export const outcome = (within, state, text) => within.locator(`.outcome.${state}`, { hasText: text }).waitFor();

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the web console of three members in a headless Chromium; see browser.js. Before that, origins.js tests what
-# pages of other origins can do.
+# pages of other origins can do, and mishaps.js what the console does when things go wrong.
 #
 #   tests/interop/console/test.sh DIR      DIR has the programs quorate and quoratectl
 #
@@ -57,6 +57,13 @@ start_members "$programs/quorate" "$scratch/open" 1 --cors='*'
 export OPEN_URL=$endpoints
 start_members "$programs/quorate" "$scratch/closed" 1
 CLOSED_URL=$endpoints QUORATECTL=$programs/quoratectl node "$cache/origins.js"
+stop_members
+
+member_flags=([1]=--quorate-console=false)
+redis=yes start_members "$programs/quorate" "$scratch/mishaps" 3
+member_flags=()
+QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
+    node "$cache/mishaps.js"
 stop_members
 
 redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4

@@ -82,7 +82,7 @@ async function conflict(page) {
   await page.getByLabel("Editing").check();
   await put("/files/n1150", "theirs");
   await button(dialog, "Import 251 keys").click();
-  await dialog.getByText("another client has changed a key").waitFor();
+  await dialog.getByText("Another client has changed a key").waitFor();
   await goTo(page, "Overview");
   await goTo(page, "etcd");
   await dialog.getByText("Nothing was written.").waitFor();
@@ -142,14 +142,14 @@ export async function longNames(browser) {
     await page.getByRole("region", { name: "Value", exact: true }).getByText(value).waitFor();
   };
   await search(page, "Search keys", "/long/");
-  await check(/^\/long\/b\s*…\s*end$/, "second");
-  await check(/^\/long\/a\s*…\s*end$/, "first");
+  await check(/^\/long\/b␣+…\w{8}…␣+end$/, "second");
+  await check(/^\/long\/a␣+…\w{8}…␣+end$/, "first");
   await goTo(page, "Redis");
   await page.getByLabel("Database").waitFor();
   await search(page, "Search keys", "long");
-  await check(/^long\s*…\s*end$/, "third");
+  await check(/^long␣+…\w{8}…␣+end$/, "third");
   await page.evaluate(() => location.assign("#/zookeeper/app/long"));
-  await check(/^c\s*…\s*end$/, "fourth");
+  await check(/^c␣+…\w{8}…␣+end$/, "fourth");
   await close(page);
   await call("kv/deleterange", { key: base64("/long/"), range_end: base64("/long0") });
   await redis([["DEL", name("long", 100_000)]]);
