@@ -15,11 +15,14 @@ export class ApiError extends Error {
 export class NoResponse extends Error {}
 
 /**
- * Whether the member has refused a request for good. After a timeout (408), a cancellation (499) or a failure of the
- * member, a write may still be committed, and a read may succeed next time.
+ * Whether the member has refused a request. After a timeout (408), a cancellation (499) or a failure of the member, a
+ * write may still be committed.
  */
 export const isRefusal = (error: unknown): boolean =>
   error instanceof ApiError && error.status < 499 && error.status !== 408;
+
+/** Whether a read that has failed may succeed next time. That includes a refusal for lack of memory (429). */
+export const mayPass = (error: unknown): boolean => !isRefusal(error) || (error as ApiError).status === 429;
 
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);

@@ -32,7 +32,11 @@ export function fromText(text: string): Bytes {
 }
 
 export function toArray(bytes: Bytes): Uint8Array {
-  return new Uint8Array(bytes.length).map((_, at) => bytes.charCodeAt(at));
+  const array = new Uint8Array(bytes.length);
+  for (let at = 0; at < bytes.length; at += 1) {
+    array[at] = bytes.charCodeAt(at);
+  }
+  return array;
 }
 
 /** The beginning of a longer value, without the first bytes of a UTF-8 character that it may end in. */
@@ -113,14 +117,14 @@ export function prefixEnd(prefix: Bytes): Bytes {
   return (stem.slice(0, -1) + String.fromCharCode(stem.charCodeAt(stem.length - 1) + 1)) as Bytes;
 }
 
-/** A hex dump: 16 bytes per line, with their offset and their visible characters. */
-export function hexDump(bytes: Bytes): string {
+/** A hex dump: 16 bytes per line, with their offset and their visible characters. `bytes` begin at `offset`. */
+export function hexDump(bytes: Bytes, offset = 0): string {
   const lines: string[] = [];
   for (let at = 0; at < bytes.length; at += 16) {
     const part = bytes.slice(at, at + 16);
     const digits = Array.from(part, (character) => hex(character.charCodeAt(0))).join(" ");
     const visible = part.replace(/[^ -~]/g, ".");
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${digits.padEnd(47)}  ${visible}`);
+    lines.push(`${(offset + at).toString(16).padStart(6, "0")}  ${digits.padEnd(47)}  ${visible}`);
   }
   return lines.join("\n");
 }

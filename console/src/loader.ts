@@ -1,6 +1,6 @@
 /** Loads data for a view, knows when that is stale, and tries again. */
 import { signal } from "@preact/signals";
-import { isRefusal } from "./api";
+import { mayPass } from "./api";
 
 export interface Loaded<T> {
   /** The last result. It stays after a failure, but not after a refusal. */
@@ -67,7 +67,7 @@ export class Loader<T> {
     const late = setTimeout(() => stop.aborted || this.update({ isLate: true }), LATE_MS);
     const result = await this.load(stop).then(
       (value) => ({ value, loadedAtMs: Date.now(), error: undefined }),
-      (error: unknown) => (isRefusal(error) ? { error, value: undefined, loadedAtMs: undefined } : { error }),
+      (error: unknown) => (mayPass(error) ? { error } : { error, value: undefined, loadedAtMs: undefined }),
     );
     clearTimeout(late);
     if (stop.aborted) {
@@ -101,7 +101,7 @@ export class Loader<T> {
     if (this.isOutdated) {
       return 0;
     }
-    if (error !== undefined && !isRefusal(error)) {
+    if (error !== undefined && mayPass(error)) {
       return RETRY_MS;
     }
     return typeof this.everyMs === "function" ? this.everyMs(tookMs) : this.everyMs;

@@ -1,6 +1,6 @@
 /** Pages through a list that the member sends in parts. Only one page is kept, however long the list is. */
 import { signal } from "@preact/signals";
-import { isRefusal } from "./api";
+import { mayPass } from "./api";
 import { Loader } from "./loader";
 
 export interface Part<Row, Cursor> {
@@ -93,7 +93,7 @@ export class Pager<Row, Cursor> {
       stop.throwIfAborted();
       if ("error" in part) {
         // Old rows stay, as stale, only if they are those of this page.
-        const isKept = this.shown === start && !isRefusal(part.error);
+        const isKept = this.shown === start && mayPass(part.error);
         this.page.value = { ...(isKept ? this.page.peek() : page), isLoading: false };
         throw part.error;
       }

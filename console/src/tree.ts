@@ -5,7 +5,7 @@
  * applied to the loaded entries. Revisions show which changes an entry already includes.
  */
 import { signal } from "@preact/signals";
-import { isRefusal, messageOf, type Pair, type Range, type RangeRequest, range, ranges } from "./api";
+import { mayPass, messageOf, type Pair, type Range, type RangeRequest, range, ranges } from "./api";
 import { abbreviated, type Bytes, EMPTY, OPEN_END, prefixEnd } from "./bytes";
 
 export interface Key {
@@ -178,7 +178,7 @@ export class KeyTree {
         this.catchUp(target, from, missed);
       }
     } catch (error) {
-      target.error = { text: messageOf(error), mayPass: !isRefusal(error) };
+      target.error = { text: messageOf(error), mayPass: mayPass(error) };
     }
     this.missed.delete(missed);
     target.isLoading = false;
@@ -245,7 +245,7 @@ export class KeyTree {
       });
     } catch (error) {
       // Without its number, a folder would stay after its last key is deleted. So only a refusal is accepted.
-      if (!isRefusal(error)) {
+      if (mayPass(error)) {
         throw error;
       }
     }

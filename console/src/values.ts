@@ -111,7 +111,7 @@ export function shown(value: Bytes): Shown {
 export function commonViews(before: Bytes, after: Bytes): [View, ...View[]] {
   const sides = [before, after].filter((value) => value !== "").map(shown);
   const isFormatted = sides.length > 0 && sides.every(({ views }) => views[0] === "Formatted");
-  const [one, other] = sides.map((side) => side.text("Formatted"));
+  const [one, other] = isFormatted ? sides.map((side) => side.text("Formatted")) : [];
   if (isFormatted && (one !== other || before === after)) {
     return ["Formatted", "Raw", "Hex"];
   }
@@ -129,17 +129,47 @@ export interface Line {
 const CONTEXT_LINES = 5;
 const CONTEXT_LENGTH = 200;
 
-/** The part of two long texts that begins shortly before their first difference. */
-function windowOf(before: string, after: string): { start: number; end: number } {
+/** The number of bytes of long values whose dumps are compared. */
+const DUMPED_MAX = SHOWN_MAX / 4;
+
+/** The parts of two texts that are compared. */
+interface Window {
+  from: string;
+  to: string;
+  isStartCut: boolean;
+  isEndCut: boolean;
+}
+
+/** Where a window of `length` begins: at 0 for short texts, and otherwise shortly before the first difference. */
+function startOf(before: string, after: string, length: number): number {
+  if (before === after || Math.max(before.length, after.length) <= length) {
+    return 0;
+  }
   let equal = 0;
-  while (equal < before.length && before[equal] === after[equal]) {
+  while (before[equal] === after[equal]) {
     equal += 1;
   }
-  const isLong = Math.max(before.length, after.length) > SHOWN_MAX;
-  const earliest = isLong && before !== after ? Math.max(0, equal - CONTEXT_LENGTH) : 0;
-  const lineStart = before.indexOf("\n", earliest) + 1;
-  const start = earliest > 0 && lineStart > 0 && lineStart <= equal ? lineStart : earliest;
-  return { start, end: start + SHOWN_MAX };
+  return Math.max(0, equal - CONTEXT_LENGTH);
+}
+
+function cutOut(before: string, after: string, start: number, length: number): Window {
+  const end = start + length;
+  const isEndCut = Math.max(before.length, after.length) > end;
+  return { from: before.slice(start, end), to: after.slice(start, end), isStartCut: start > 0, isEndCut };
+}
+
+function windowOf(before: Bytes, after: Bytes, view: View): Window {
+  if (view === "Hex") {
+    // Cut the bytes, because a dump of megabytes takes seconds.
+    const start = 16 * Math.floor(startOf(before, after, DUMPED_MAX) / 16);
+    const part = cutOut(before, after, start, DUMPED_MAX);
+    return { ...part, from: hexDump(part.from as Bytes, start), to: hexDump(part.to as Bytes, start) };
+  }
+  const [old = "", current = ""] = [before, after].map((value) => shown(value).text(view));
+  const start = startOf(old, current, SHOWN_MAX);
+  // Begin with a whole line, if one begins before the difference.
+  const toLine = start === 0 ? 0 : old.slice(start, start + CONTEXT_LENGTH).indexOf("\n") + 1;
+  return cutOut(old, current, start + toLine, SHOWN_MAX);
 }
 
 /** A long run of equal lines without its middle. */
@@ -151,9 +181,7 @@ function shortened(lines: Line[]): Line[] {
 
 /** The lines that were removed, added and kept. */
 export function difference(before: Bytes, after: Bytes, view: View): Line[] {
-  const [old = "", current = ""] = [before, after].map((value) => shown(value).text(view));
-  const { start, end } = windowOf(old, current);
-  const [from, to] = [old.slice(start, end), current.slice(start, end)];
+  const { from, to, isStartCut, isEndCut } = windowOf(before, after, view);
   // Texts that differ too much to compare are shown one after the other.
   const changes = diffLines(from, to, { timeout: 500, maxEditLength: 5000 }) ?? [
     { value: from, removed: true, added: false },
@@ -171,8 +199,8 @@ export function difference(before: Bytes, after: Bytes, view: View): Line[] {
   const note = (text: string, isNeeded: boolean): Line[] => (isNeeded ? [{ sign: "…", text }] : []);
   return [
     ...note("The value is the same.", before === after),
-    ...note("The beginnings of these long values are equal.", start > 0),
+    ...note("The beginnings of these long values are equal.", isStartCut),
     ...lines,
-    ...note("The rest of these long values is not compared.", Math.max(old.length, current.length) > end),
+    ...note("The rest of these long values is not compared.", isEndCut),
   ];
 }

@@ -2,7 +2,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { Action, orphans, type Task, writesUnderWay } from "../action";
-import { type Draft, discardDrafts, drafts, unsaved } from "../drafts";
+import { type Draft, discardDrafts, drafts, setDraft, unsaved } from "../drafts";
 import { answer, asked } from "../question";
 
 /** How long the tray shows that an action is done. Other outcomes stay until they are dismissed. */
@@ -98,6 +98,10 @@ export function useDraft<Fields>(id: string): Draft<Fields> | undefined {
     shownForms.value = [...shownForms.peek(), id];
     return () => {
       shownForms.value = shownForms.peek().filter((it) => it !== id);
+      // An untouched draft would only bring back an old value later.
+      if (drafts.peek().get(id)?.isChanged === false) {
+        setDraft(id, undefined);
+      }
     };
   }, [id]);
   return drafts.value.get(id) as Draft<Fields> | undefined;

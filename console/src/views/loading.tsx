@@ -1,7 +1,7 @@
 /** Hooks that load what a view shows, and the note that says when that is missing or stale. */
 import { signal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
-import { isRefusal, messageOf } from "../api";
+import { mayPass, messageOf } from "../api";
 import { sentence, timeOfDay } from "../format";
 import { isStale, type Loaded, Loader, type Pause } from "../loader";
 import { Pager, type Source } from "../pager";
@@ -64,7 +64,7 @@ export function Staleness({ of, hasData = of.value !== undefined }: StatusProps)
     <p class={shownAtMs === undefined ? "problem" : "problem stale"} role="alert">
       {shownAtMs !== undefined && <strong>Stale: this is from {timeOfDay(shownAtMs)}. </strong>}
       {error === undefined ? "Still loading." : <span>{sentence(messageOf(error))}</span>}
-      {error !== undefined && !isRefusal(error) && " The page keeps trying."}{" "}
+      {error !== undefined && mayPass(error) && " The page keeps trying."}{" "}
       {error !== undefined && (
         <button type="button" class="link" onClick={retry}>
           Try again
