@@ -14,6 +14,7 @@
     benches/compare.py storm --etcd PATH                sessions of connected services while others connect
     benches/compare.py operate --etcd PATH --etcdutl PATH   backup, restore, join, migration
     benches/compare.py apis --only A --redis PATH --zookeeper CLASS_PATH   the other three APIs
+    benches/compare.py features --etcd PATH --redis PATH --zookeeper CLASS_PATH   each feature at four sizes
 
 `run`, `rates` and `fleet` take --previous PATH: an earlier Quorate (P), which runs in turn with the others. A second
 table then compares A with it, and the JSON has all runs, from which the noise can be judged.
@@ -40,6 +41,7 @@ from harness import coordination as contests
 from harness import fleet as fleets
 from harness import operate as upkeep
 from harness import table
+from harness.features.mode import features
 from harness.grpc import CallFailed, Client
 from harness.kubernetes import measure as measure_kubernetes
 from harness.load import Load, Quoratectl
@@ -563,6 +565,7 @@ def parse():
     mode(operate, keys=1_000_000, value_bytes=256, rest=5.0, etcdutl="etcdutl")
     mode(apis, keys=200_000, value_bytes=100, clients=64, seconds=5.0, pairs=3, warmup=2.0, settle=0.5,
          redis="", zookeeper="")
+    mode(features, small=10, large=2000, pairs=3, largest_pairs=1, rows="", redis="", zookeeper="")
     modes.add_parser("picture", help="Draws the chart in docs/benchmarks.md from the tables there.")
     return parser.parse_args()
 

@@ -1,4 +1,4 @@
-"""The few unary etcd calls that the harness makes itself, on a minimal HTTP/2 client.
+"""The etcd calls that the harness makes itself, on a minimal HTTP/2 client.
 
 Starting a client process for each probe would distort the time to the first response after a restart.
 Responses are read from DATA frames alone; a call that ends without one has failed. Headers are sent
@@ -7,12 +7,15 @@ without compression, and the headers of responses are not decoded.
 
 import socket
 import struct
+from collections.abc import Iterator
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, END_HEADERS, ACK = 1, 4, 1
 INITIAL_WINDOW_SIZE = 4
 # A connection can receive this much in all, because its flow-control window is never replenished.
 WINDOW_BYTES = 1 << 30
+# What HTTP/2 allows a sender until its peer announces more.
+DEFAULT_WINDOW_BYTES, FRAME_BYTES_MAX = 65_535, 16_384
 
 
 class CallFailed(Exception):
@@ -37,7 +40,16 @@ def field(number, value):
 
 def decode(message):
     """Decodes a message into the last value of each field, by number. Bytes are not decoded further."""
-    fields, at = {}, 0
+    return dict(_fields(message))
+
+
+def repeated(message, number):
+    """Decodes all values of one field of a message."""
+    return [value for found, value in _fields(message) if found == number]
+
+
+def _fields(message):
+    at = 0
 
     def varint():
         nonlocal at
@@ -53,14 +65,13 @@ def decode(message):
     while at < len(message):
         tag = varint()
         if tag & 7 == 0:
-            fields[tag >> 3] = varint()
+            yield tag >> 3, varint()
         elif tag & 7 == 2:
             length = varint()
-            fields[tag >> 3] = message[at:at + length]
+            yield tag >> 3, message[at:at + length]
             at += length
         else:
             raise CallFailed("the answer has a field of unknown kind")
-    return fields
 
 
 class Client:
@@ -69,6 +80,7 @@ class Client:
     def __init__(self, address, timeout=1.0):
         host, port = address.rsplit(":", 1)
         self.address, self.stream = address, -1
+        self.initial_window = self.connection_window = self.stream_window = DEFAULT_WINDOW_BYTES
         try:
             self.socket = socket.create_connection((host, int(port)), timeout)
             self.socket.settimeout(timeout)
@@ -87,35 +99,69 @@ class Client:
 
     def call(self, path, message, timeout=None):
         """Calls a method and returns the response message."""
-        self.stream += 2
         if timeout is not None:
             self.socket.settimeout(timeout)
-        head = headers(path, self.address)
-        body = b"\0" + struct.pack(">I", len(message)) + message
+        return decode(self.unary(path, message))
+
+    def unary(self, path: str, message: bytes) -> bytes:
+        """Calls a method and returns the response message without decoding it."""
+        responses = list(self.responses(path, message))
+        if not responses:
+            raise CallFailed(f"the server refused the call {path}")
+        return responses[0]
+
+    def responses(self, path: str, message: bytes) -> Iterator[bytes]:
+        """Calls a method and yields its response messages as they arrive."""
+        self.stream += 2
+        self.stream_window = self.initial_window
+        received = bytearray()
         try:
-            self.socket.sendall(frame(HEADERS, END_HEADERS, self.stream, head)
-                                + frame(DATA, END_STREAM, self.stream, body))
-            answer = self._answer()
+            self._send(path, b"\0" + struct.pack(">I", len(message)) + message)
+            is_over = False
+            while not is_over:
+                is_over = self._receive(received)
+                while len(received) >= (end := 5 + int.from_bytes(received[1:5], "big")):
+                    yield bytes(received[5:end])
+                    del received[:end]
         except OSError as error:
             raise CallFailed(str(error)) from error
-        if len(answer) < 5:
-            raise CallFailed("the server refused the call")
-        return decode(answer[5:])
 
-    def _answer(self):
-        answer = bytearray()
-        while True:
-            kind, flags, stream, payload = self._read_frame()
-            if kind == SETTINGS and not flags & ACK:
-                self.socket.sendall(frame(SETTINGS, ACK, 0, b""))
-            elif kind == PING and not flags & ACK:
-                self.socket.sendall(frame(PING, ACK, 0, payload))
-            elif kind == GOAWAY or (kind == RST_STREAM and stream == self.stream):
-                raise CallFailed("the server ended the call")
-            elif stream == self.stream and kind in (DATA, HEADERS):
-                answer += payload if kind == DATA else b""
-                if flags & END_STREAM:
-                    return answer
+    def _send(self, path: str, body: bytes) -> None:
+        head = frame(HEADERS, END_HEADERS, self.stream, headers(path, self.address))
+        sent = 0
+        while sent < len(body):
+            size = min(len(body) - sent, FRAME_BYTES_MAX, self.connection_window, self.stream_window)
+            if size <= 0:
+                if self._receive(bytearray()):
+                    raise CallFailed(f"the server refused the call {path}")
+                continue
+            flags = END_STREAM if sent + size == len(body) else 0
+            self.socket.sendall(head + frame(DATA, flags, self.stream, body[sent:sent + size]))
+            head = b""
+            sent += size
+            self.connection_window -= size
+            self.stream_window -= size
+
+    def _receive(self, data: bytearray) -> bool:
+        """Handles one frame, and appends the data of the current call to `data`. Returns whether the call is over."""
+        kind, flags, stream, payload = self._read_frame()
+        if kind == SETTINGS and not flags & ACK:
+            window = dict(struct.iter_unpack(">HI", payload)).get(INITIAL_WINDOW_SIZE, self.initial_window)
+            self.stream_window += window - self.initial_window
+            self.initial_window = window
+            self.socket.sendall(frame(SETTINGS, ACK, 0, b""))
+        elif kind == PING and not flags & ACK:
+            self.socket.sendall(frame(PING, ACK, 0, payload))
+        elif kind == WINDOW_UPDATE and stream == 0:
+            self.connection_window += int.from_bytes(payload, "big")
+        elif kind == WINDOW_UPDATE and stream == self.stream:
+            self.stream_window += int.from_bytes(payload, "big")
+        elif kind == GOAWAY or (kind == RST_STREAM and stream == self.stream):
+            raise CallFailed("the server ended the call")
+        elif stream == self.stream and kind in (DATA, HEADERS):
+            data += payload if kind == DATA else b""
+            return bool(flags & END_STREAM)
+        return False
 
     def _read_frame(self):
         head = self._read(9)

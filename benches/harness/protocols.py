@@ -49,7 +49,8 @@ class Redis:
         return end
 
 
-def _sized(data: bytes) -> bytes:
+def sized(data: bytes) -> bytes:
+    """Encodes a frame, buffer or string of ZooKeeper's protocol."""
     return struct.pack(">i", len(data)) + data
 
 
@@ -62,17 +63,17 @@ class ZooKeeper:
     SESSION_TIMEOUT_MS = 30_000
     PERSISTENT = struct.pack(">i", 0)
     # One entry, which gives all five permissions to everyone.
-    OPEN_ACL = struct.pack(">ii", 1, 31) + _sized(b"world") + _sized(b"anyone")
+    OPEN_ACL = struct.pack(">ii", 1, 31) + sized(b"world") + sized(b"anyone")
 
     def handshake(self) -> list[bytes]:
-        return [_sized(struct.pack(">iqiq", 0, 0, self.SESSION_TIMEOUT_MS, 0) + _sized(bytes(16)) + b"\0")]
+        return [sized(struct.pack(">iqiq", 0, 0, self.SESSION_TIMEOUT_MS, 0) + sized(bytes(16)) + b"\0")]
 
     def setup(self) -> list[bytes]:
         return []
 
     def create(self, number: int, value: bytes) -> bytes:
         header = struct.pack(">ii", self.XID, self.CREATE)
-        return _sized(header + _sized(b"/%08d" % number) + _sized(value) + self.OPEN_ACL + self.PERSISTENT)
+        return sized(header + sized(b"/%08d" % number) + sized(value) + self.OPEN_ACL + self.PERSISTENT)
 
     def response_end(self, data: bytes, start: int) -> int | None:
         header = struct.Struct(">iiqi")

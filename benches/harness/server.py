@@ -126,7 +126,7 @@ class Cluster:
 
     def cpu_seconds(self):
         """The user and system CPU time of all members so far."""
-        return sum(_cpu_seconds(pid) for pid in self.pids)
+        return sum(process_cpu_seconds(pid) for pid in self.pids)
 
     def rss_mib(self, kind="VmRSS"):
         """The resident memory of all members. `kind` is a line of /proc/PID/status."""
@@ -173,7 +173,8 @@ def is_leader(endpoint: str) -> bool:
     return metric(endpoint, "etcd_server_is_leader") == 1
 
 
-def _cpu_seconds(pid: int) -> float:
+def process_cpu_seconds(pid: int) -> float:
+    """The user and system CPU time of a running process so far."""
     # The clock that clock_getcpuclockid(3) returns. /proc counts in steps of 10 ms, too coarse for short runs.
     return time.clock_gettime(~pid << 3 | 2)
 
