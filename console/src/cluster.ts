@@ -6,7 +6,6 @@ import { isStale, Loader } from "./loader";
 export interface Report {
   release: string;
   read_ms: number | null;
-  is_disk_full: boolean;
   redis_bytes_max: number;
   /** The number of keys in each database. */
   redis_keys: number[];
@@ -23,24 +22,23 @@ export interface Member {
   error: string | null;
 }
 
-/** Members whose data differs, according to the leader. */
-export interface Disagreement {
-  member_ids: string[];
-  /** Whether a majority of the voters agrees on other data. */
-  has_majority: boolean;
-  last_equal_index: number | null;
+/** What `members` have seen that needs an operator. Commands within the texts are between backticks. */
+export interface Notice {
+  members: string[];
+  kind: string;
+  is_critical: boolean;
+  text: string;
+  remedy: string;
+  /** The command that the remedy ends with; may be empty. */
+  command: string;
 }
 
 export interface Overview {
   cluster_id: string;
   member_id: string;
   user: string | null;
-  /** Whether the members belong to `quorate demo`. */
-  is_demo?: boolean;
-  /** Whether the cluster is a copy of another one, and has not opened. */
-  is_copy?: boolean;
-  alarms: { member_id: string; alarm: string }[];
-  disagreement?: Disagreement | null;
+  /** The critical ones first. */
+  notices: Notice[];
   members: Member[];
 }
 

@@ -1,38 +1,31 @@
-/** The health of the cluster, and the steps that fix a problem. */
-import { failures, overview } from "../cluster";
-import { moving } from "../failover";
-import { healthOf, nameOf } from "../health";
+/** The health of the cluster: the members' notices, each with its next step. */
+import { type Notice, overview, ownMember } from "../cluster";
+import { healthOf, sentenceOf } from "../health";
+import { OtherConsoles } from "./outage";
 import { Command } from "./parts";
 
 const SIGNS = { good: "✓", warning: "!", bad: "✕" };
 
-/** The number of consecutive failures before the page reports them. An election takes a second or two. */
-const FAILURES_SHOWN = 2;
-
-/** On the overview, the sentence is the title. Other pages show it only if there is a problem. */
+/** On the overview, the worst notice is the title. Other pages show only that one, if there is any. */
 export function HealthView({ isTitle }: { isTitle: boolean }) {
   const Heading = isTitle ? "h1" : "h2";
   const found = overview.value;
-  if (failures.value >= FAILURES_SHOWN || found === undefined) {
-    const own = found?.members.find((member) => member.id === found.member_id);
-    const text = found
-      ? `${own ? nameOf(own) : "The member"}, which serves this page, does not respond.`
-      : failures.value === 0
-        ? "Loading…"
-        : "The member does not respond.";
+  if (found === undefined) {
     return (
-      <section class={`health ${failures.value === 0 ? "" : "bad"}`} aria-label="Health">
+      <section class="health" aria-label="Health">
         <div role="status">
-          <Heading>{text}</Heading>
+          <Heading>Loading…</Heading>
         </div>
-        {found && <Others />}
       </section>
     );
   }
-  const { level, sentence, steps } = healthOf(found);
+  const { level, sentence } = healthOf(found);
   if (level === "good" && !isTitle) {
     return null;
   }
+  const [worst, ...others] = found.notices;
+  const name = ownMember.value?.name ?? "";
+  const isOutOfService = found.notices.some((it) => it.is_critical && it.members.join() === name);
   return (
     <section class={`health ${level}`} aria-label="Health">
       <div role="status">
@@ -40,37 +33,45 @@ export function HealthView({ isTitle }: { isTitle: boolean }) {
           <span class="sign" aria-hidden="true">
             {SIGNS[level]}
           </span>
-          {sentence}
+          <span>
+            <WithCode text={sentence} />
+          </span>
         </Heading>
       </div>
-      {isTitle && steps.length > 0 && (
-        <ol class="steps">
-          {steps.map(({ text, command }) => (
-            <li key={text}>
-              {text} {command && <Command text={command} />}
+      {isTitle && worst && <Remedy notice={worst} />}
+      {isTitle && others.length > 0 && (
+        <ul class="notices">
+          {others.map((notice) => (
+            <li key={sentenceOf(notice)}>
+              <strong>
+                <WithCode text={sentenceOf(notice)} />
+              </strong>
+              <Remedy notice={notice} />
             </li>
           ))}
-        </ol>
+        </ul>
       )}
+      {!isTitle && worst && (
+        <p>
+          <a href="#/">{others.length > 0 ? "All notices and their next steps" : "The next step"}</a>
+        </p>
+      )}
+      {isOutOfService && <OtherConsoles />}
     </section>
   );
 }
 
-/** Links to the console of the other members. */
-function Others() {
-  const found = overview.value;
-  const others = found?.members.filter((member) => member.id !== found.member_id && member.client_urls[0]);
-  if (!others?.length) {
-    return <p>The page tries again every few seconds.</p>;
-  }
-  return (
+function Remedy({ notice: { remedy, command } }: { notice: Notice }) {
+  return remedy === "" ? null : (
     <p>
-      {moving.value ? "Looking for another member. " : "Continue on another member: "}
-      {others.map((member) => (
-        <a key={member.id} class="other" href={`${member.client_urls[0]}/console/${location.hash}`}>
-          {nameOf(member)}
-        </a>
-      ))}
+      <WithCode text={remedy} />
+      {command === "" ? "." : " "}
+      {command !== "" && <Command text={command} />}
     </p>
   );
+}
+
+/** Shows what stands between backticks as code. */
+function WithCode({ text }: { text: string }) {
+  return <>{text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={part}>{part}</code>))}</>;
 }

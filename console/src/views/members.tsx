@@ -97,7 +97,7 @@ function MakeLeader({ member, found }: { member: Member; found: Overview }) {
 
 function Card({ member, found }: { member: Member; found: Overview }) {
   const role = roleOf(member, found);
-  const problem = problemOf(member, found.disagreement);
+  const problem = problemOf(member, found);
   const requests = timeline.value.get(member.id)?.[0]?.requests;
   const apis = APIS.filter((api) => serves(member, api)).map((api) => api.name);
   const facts: [string, string][] = [

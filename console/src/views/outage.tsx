@@ -19,6 +19,20 @@ export function ConsoleLink({ member, text = nameOf(member) }: { member: Member;
   );
 }
 
+/** Links to the consoles of the other members. */
+export function OtherConsoles() {
+  const own = ownMember.value;
+  const others = overview.value?.members.filter((member) => member !== own && member.client_urls[0]) ?? [];
+  return others.length === 0 ? null : (
+    <p>
+      Continue on another member:{" "}
+      {others.map((member) => (
+        <ConsoleLink key={member.id} member={member} />
+      ))}
+    </p>
+  );
+}
+
 /** Takes the place of the health banner, which would describe the past. */
 export function Outage({ isTitle }: { isTitle: boolean }) {
   const Heading = isTitle ? "h1" : "h2";
@@ -26,7 +40,6 @@ export function Outage({ isTitle }: { isTitle: boolean }) {
   const own = ownMember.value;
   const subject = own ? `${nameOf(own)}, which serves this page,` : "The member";
   const isDown = failures.value > 0;
-  const others = overview.value?.members.filter((member) => member !== own && member.client_urls[0]) ?? [];
   return (
     <section class={`health outage ${isDown ? "bad" : "warning"}`} aria-label="Health">
       <div role="status">
@@ -42,14 +55,7 @@ export function Outage({ isTitle }: { isTitle: boolean }) {
         {own && loadedAtMs && `What you see is stale: it is from ${timeOfDay(loadedAtMs)} or earlier. `}
         The page keeps trying.
       </p>
-      {others.length > 0 && (
-        <p>
-          Continue on another member:{" "}
-          {others.map((member) => (
-            <ConsoleLink key={member.id} member={member} />
-          ))}
-        </p>
-      )}
+      <OtherConsoles />
     </section>
   );
 }

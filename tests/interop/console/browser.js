@@ -266,7 +266,8 @@ async function failover(page) {
   await page.goto(`${endpoints[killed]}/console/#/key/app`);
   await row(page, "/").waitFor();
   process.kill(processes[killed], "SIGKILL");
-  await page.getByText(`${name} does not respond; the next failure stops writes.`).waitFor({ timeout: 40_000 });
+  await page.getByText("the next failure stops writes.").first().waitFor({ timeout: 40_000 });
+  await page.getByText(`cannot reach ${name}: `).first().waitFor();
   assert.ok(!page.url().startsWith(endpoints[killed]), "another member serves the page");
   await row(page, "/").waitFor();
   return killed;
@@ -276,7 +277,7 @@ async function failover(page) {
 async function lostMajority(page, killed) {
   const last = endpoints.findIndex((endpoint) => page.url().startsWith(endpoint));
   process.kill(processes[3 - killed - last], "SIGKILL");
-  await page.getByText("The majority is lost: 1 of 3 members responds").waitFor({ timeout: 40_000 });
+  await page.getByRole("heading", { name: "1 of 3 members are reachable from here" }).waitFor({ timeout: 40_000 });
   await page.reload();
   await row(page, "/").waitFor();
   await page.getByText("newer changes may be missing").waitFor();
@@ -290,7 +291,7 @@ async function lostMajority(page, killed) {
   await page.getByText("Connection refused").first().waitFor();
   assert.equal(await page.getByText("leader", { exact: true }).count(), 0);
   await page.context().clearCookies();
-  await page.getByText(`The majority is lost: of 3 members, only m${last} responds.`).waitFor();
+  await page.getByText(`m${last}: this member has no leader: it does not reach`).waitFor();
 }
 
 async function failures(browser) {

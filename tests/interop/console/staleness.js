@@ -5,6 +5,7 @@ import { block } from "./network.js";
 import { button, checkLayouts, close, goTo, link, open, openEditing, row, search } from "./support.js";
 
 const [SERVING] = process.env.MEMBER_PIDS.split(" ").map(Number);
+const { UNUSED_URL } = process.env;
 
 /** The time within which the page has to report a member that hangs. */
 const REPORTED_MS = 5000;
@@ -113,6 +114,32 @@ async function hungMember(browser) {
   await close(page);
 }
 
+/** Regression: the page of a member that the others did not reach said that the majority was lost. */
+async function cutOffMember(browser) {
+  const { header, members } = await call("cluster/member/list", {});
+  const own = members.find((member) => member.ID === header.member_id);
+  if ((await call("maintenance/status", {})).leader === own.ID) {
+    await call("maintenance/transfer-leadership", { targetID: members.find((it) => it !== own).ID });
+  }
+  const throughOther = async (path, request) => {
+    const response = await fetch(`${endpoints[2]}/v3/${path}`, { method: "POST", body: JSON.stringify(request) });
+    assert.ok(response.ok, await response.text());
+  };
+  const page = await open(browser, endpoints[0]);
+  await page.getByRole("heading", { name: "All is well" }).waitFor();
+  // The others now call m0 where nothing listens.
+  await throughOther("cluster/member/update", { ID: own.ID, peerURLs: [UNUSED_URL] });
+  await page.getByRole("heading", { name: "m0: this member has no leader" }).waitFor();
+  await page.getByText("m1, m2: cannot reach m0: ").waitFor();
+  await throughOther("kv/put", { key: btoa("still writable") });
+  assert.equal(await page.getByText(/majority is lost|lost majority|All is well/).count(), 0);
+  await page.getByRole("region", { name: "Health" }).getByRole("link", { name: "m2" }).waitFor();
+  await checkLayouts(page, "cut-off");
+  await throughOther("cluster/member/update", { ID: own.ID, peerURLs: own.peerURLs });
+  await page.getByRole("heading", { name: "All is well" }).waitFor();
+  await close(page);
+}
+
 /** The page passes over m1, which has no console, to a member with another host name. */
 async function deadMember(browser) {
   const otherName = endpoints[0].replace("127.0.0.1", "localhost");
@@ -126,4 +153,4 @@ async function deadMember(browser) {
   await close(page);
 }
 
-export const staleness = [missedChanges, repeatedSearch, failedLoads, staleList, hungMember, deadMember];
+export const staleness = [missedChanges, repeatedSearch, failedLoads, staleList, hungMember, cutOffMember, deadMember];

@@ -63,7 +63,7 @@ member_flags=([1]=--quorate-console=false)
 redis=yes start_members "$programs/quorate" "$scratch/mishaps" 3
 member_flags=()
 QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
-    node "$cache/mishaps.js"
+    UNUSED_URL=http://127.0.0.1:$(free_ports 1) node "$cache/mishaps.js"
 stop_members
 
 redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4
