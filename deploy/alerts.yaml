@@ -237,6 +237,17 @@ groups:
         annotations:
           summary: "The certificate of --{{ $labels.flag }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           action: "Copy a new certificate and key to the same files; the member notices them."
+      # The kinds that no other alert covers. Only members see clients' certificates, and a backup whose machine is gone.
+      - alert: QuorateNotice
+        expr: >-
+          group by (job, namespace, kind) (
+            quorate_notices{job="quorate",kind=~"backup_stopped|certificate_expires|left_over|outdated_list"}
+          )
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Members have the notice {{ $labels.kind }}."
+          action: "quoratectl top shows the details and the next step."
       - alert: QuorateCertificateReloadFails
         expr: increase(quorate_certificate_reload_failures_total{job="quorate"}[15m]) > 0
         labels: {severity: warning}
