@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_base::metrics::{Certificates, Validity};
 use quorate_base::notices::Finding;
 
-use super::{date, warning};
+use super::finding::{date, warning};
 
 const KIND: &str = "certificate_expires";
 

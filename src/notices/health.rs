@@ -1,14 +1,13 @@
 //! Notices about this member's health status, alarms, and members whose data differs.
 
-use quorate_base::metrics::Metrics;
+use quorate_base::metrics::{Disagreement, Metrics};
 use quorate_base::notices::Finding;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_raft::{Peer, Problem};
 use quorate_state::{CopyError, RequestError};
 
-use super::{critical, warning};
-use crate::api::http::gauges;
+use super::finding::{critical, warning};
 
 const DIFFERENT_DATA: &str = "The majority may be the wrong side. See \"Members have different data\" in \
                               docs/troubleshooting.md";
@@ -21,7 +20,7 @@ pub(super) fn findings(member: &Member, metrics: &Metrics) -> Vec<Finding> {
     let mut findings =
         Vec::from_iter(problems.filter_map(|it| of_problem(it, &member.options().name)));
     // A member that still serves is not known to be the wrong one, so this fails no health check.
-    findings.extend(gauges::disagreement(member, metrics).map(|disagreement| Finding {
+    findings.extend(disagreement(member, metrics).map(|disagreement| Finding {
         remedy: DIFFERENT_DATA.to_owned(),
         ..critical("data_differs", disagreement)
     }));
@@ -45,6 +44,15 @@ pub(super) fn findings(member: &Member, metrics: &Metrics) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// The members whose data differs now. Also renews the time of the last disagreement in `metrics`.
+pub(crate) fn disagreement(member: &Member, metrics: &Metrics) -> Option<Disagreement> {
+    let found = member.node().health.disagreement()?;
+    let names = member.cluster.members().into_iter().map(|member| (member.id, member.name));
+    let found =
+        Disagreement::new(&found.members, names, found.has_majority, found.last_equal_index);
+    Some(metrics.last_disagreement.observe(found))
 }
 
 /// `None` if another notice says more about `problem`.

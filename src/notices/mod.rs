@@ -5,18 +5,19 @@
 //! - `peers`: the other members, and how many more may fail
 //! - `certificates`: those that expire
 //! - `upkeep`: limits, backups, leftovers, and an outdated list of members
+//! - `finding`: what these share
 //!
 //! **Invariant:** a notice says only what this member has seen. The members that it does not reach may be serving, so
 //! it advises nothing that would harm them.
 
 mod certificates;
+mod finding;
 mod health;
 mod peers;
 mod upkeep;
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::join;
 use quorate_base::config::{Config, Url};
@@ -27,13 +28,9 @@ use quorate_raft::Waiting;
 use quorate_tasks::{self as tasks, clock};
 use tokio::time::sleep;
 
-use crate::net::peers::MemberCell;
-
-/// The interval of the checks.
-pub(crate) const TICK: Duration = Duration::from_secs(1);
-
-/// What a failover or a start causes counts only after this time.
-const FAILOVER_TIME: Duration = Duration::from_millis(2500);
+pub(crate) use self::finding::TICK;
+use self::finding::critical;
+pub(crate) use self::health::disagreement;
 
 /// The notices of `member`. Those about its health and the other members are brought up to date first.
 pub(crate) fn current(member: &Member, metrics: &Metrics) -> Vec<Finding> {
@@ -60,7 +57,7 @@ pub(crate) fn restricted(reason: &str) -> Finding {
 pub(crate) struct Observer {
     metrics: Arc<Metrics>,
     waiting: Arc<Waiting>,
-    member: MemberCell,
+    member: Arc<OnceLock<Arc<Member>>>,
     /// The data directory, and the log directory if it is separate.
     dirs: Vec<PathBuf>,
     /// The peer URLs that follow from `--quorate-members`; `None` without that flag.
@@ -73,7 +70,7 @@ impl Observer {
         config: &Config,
         metrics: &Arc<Metrics>,
         waiting: &Arc<Waiting>,
-        member: &MemberCell,
+        member: &Arc<OnceLock<Arc<Member>>>,
     ) {
         let observer = Observer {
             metrics: Arc::clone(metrics),
@@ -127,22 +124,4 @@ impl Observer {
             sleep(TICK).await;
         }
     }
-}
-
-/// A finding that needs an operator, although all clients are served.
-fn warning(kind: &str, text: impl ToString) -> Finding {
-    Finding { kind: kind.to_owned(), text: text.to_string(), ..Finding::default() }
-}
-
-/// A finding that keeps clients from being served, or endangers data.
-fn critical(kind: &str, text: impl ToString) -> Finding {
-    Finding { is_critical: true, ..warning(kind, text) }
-}
-
-/// The time `unix_seconds` in UTC, to the minute.
-fn date(unix_seconds: i64) -> String {
-    let Ok(at) = time::OffsetDateTime::from_unix_timestamp(unix_seconds) else {
-        return "an unknown time".to_owned();
-    };
-    format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
 }

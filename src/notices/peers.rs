@@ -5,7 +5,7 @@ use quorate_base::notices::Finding;
 use quorate_member::Member;
 use quorate_raft::{FaultTolerance, Outage, Peer};
 
-use super::{FAILOVER_TIME, critical, warning};
+use super::finding::{FAILOVER_TIME, TICK, critical, warning};
 
 /// A healthy member may lag by this many log entries.
 const ENTRIES_BEHIND_MAX: u64 = 1000;
@@ -22,7 +22,7 @@ pub(super) fn no_leader(outage: &Outage) -> Finding {
     let remedy = "It serves no writes, but other members may: run `quoratectl top` with all of them as endpoints. See \
                   \"There is no leader\" in docs/troubleshooting.md";
     // The first check comes up to a tick after the leader was lost.
-    let delay = FAILOVER_TIME.saturating_sub(super::TICK / 2);
+    let delay = FAILOVER_TIME.saturating_sub(TICK / 2);
     Finding {
         remedy: remedy.to_owned(),
         delay,
@@ -60,7 +60,11 @@ fn diagnose(peers: &[Peer], has_leader: bool, as_leader: Option<&FaultTolerance>
 
 /// The notice about `peer`, if this member does not reach it.
 fn absent(peer: &Peer, peers: &[Peer], has_leader: bool) -> Option<Finding> {
-    let error = peer.failure.as_ref()?;
+    let error = peer.failure.as_deref()?;
+    // Calls, connections and pings each time out with their own text, so the notice would keep changing.
+    let is_timeout =
+        ["timeout", "timed out"].iter().any(|text| error.to_lowercase().contains(text));
+    let error = if is_timeout { "it does not respond in time" } else { error };
     let name = peer.name();
     let unreached = Finding {
         subject: peer.id.to_string(),

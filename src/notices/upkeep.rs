@@ -13,7 +13,7 @@ use quorate_member::Member;
 use quorate_proto::quorate::command::BackupRecord;
 use quorate_raft::Peer;
 
-use super::{FAILOVER_TIME, date, warning};
+use super::finding::{FAILOVER_TIME, date, warning};
 
 /// A burst of requests may take a member near its limits for this long.
 const BURST_TIME: Duration = Duration::from_secs(5);

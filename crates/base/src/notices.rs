@@ -99,7 +99,7 @@ impl Board {
             current.push(Posted { finding, since, counts });
         }
         for Posted { finding, .. } in ended.iter().filter(|posted| posted.counts) {
-            tracing::info!(notice = finding.kind, "this has ended: {}", finding.text);
+            tracing::info!(notice = finding.kind, "no longer reported: {}", finding.text);
         }
         sources.insert(source, current);
     }

@@ -23,6 +23,7 @@ use quorate_tasks as tasks;
 
 use super::Api;
 use super::methods::Method;
+use crate::notices;
 
 /// A client that stops reading its snapshot for this long is disconnected, because a snapshot blocks compaction.
 pub(super) const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(300);
@@ -144,13 +145,7 @@ impl Api {
     /// take any error there for ill health.
     fn own_disagreement(&self) -> Option<Disagreement> {
         let own = self.member.identity().member_id.0;
-        let found =
-            self.member.node().health.disagreement().filter(|it| it.members.contains(&own))?;
-        let names =
-            self.member.cluster.members().into_iter().map(|member| (member.id, member.name));
-        let found =
-            Disagreement::new(&found.members, names, found.has_majority, found.last_equal_index);
-        Some(self.metrics.last_disagreement.observe(found))
+        notices::disagreement(&self.member, &self.metrics).filter(|it| it.ids.contains(&own))
     }
 
     /// A checksum of the history up to a revision. Equal on all members.

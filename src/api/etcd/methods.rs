@@ -278,6 +278,21 @@ macro_rules! retention {
     };
 }
 
+/// A pattern for the methods with a stream of requests or responses.
+macro_rules! streaming {
+    () => {
+        Method::Watch
+            | Method::LeaseKeepAlive
+            | Method::RangeStream
+            | Method::Snapshot
+            | Method::Observe
+            | Method::HealthWatch
+            | Method::Reflection
+            | Method::ReflectionAlpha
+            | Method::ReadState
+    };
+}
+
 /// A pattern for the methods of the Membership service.
 macro_rules! membership {
     () => {
@@ -349,9 +364,7 @@ impl Api {
             Method::LeaseRevoke => self.lease_revoke(message).await,
             Method::LeaseTimeToLive => Box::pin(self.lease_time_to_live(message, memory)).await,
             Method::LeaseLeases => Box::pin(self.lease_leases(message, memory)).await,
-            Method::Watch | Method::LeaseKeepAlive | Method::RangeStream => stream(method),
-            Method::Snapshot | Method::Observe | Method::HealthWatch => stream(method),
-            Method::Reflection | Method::ReflectionAlpha | Method::ReadState => stream(method),
+            streaming!() => unreachable!("{method:?} is handled as a stream"),
             Method::Lock => Box::pin(self.lock(message)).await,
             Method::Unlock => self.unlock(message).await,
             Method::Campaign => Box::pin(self.campaign(message)).await,
@@ -377,10 +390,6 @@ impl Api {
             _ => unreachable!("{method:?} has a single response"),
         }
     }
-}
-
-fn stream(method: Method) -> ! {
-    unreachable!("{method:?} is handled as a stream")
 }
 
 /// The error for an unknown method, with grpc-go's texts.

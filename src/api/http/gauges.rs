@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_base::metrics::{Disagreement, Gauges, Metrics};
+use quorate_base::metrics::{Gauges, Metrics};
 use quorate_dynamodb_server::service::DynamoDbService;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::AlarmType;
@@ -11,9 +11,11 @@ use quorate_raft::Problem;
 use quorate_redis_server::service::RedisService;
 use quorate_zookeeper_server::service::ZooKeeperService;
 
+use crate::notices::{self, disagreement};
+
 /// All metrics in Prometheus's text format. See [`Gauges::names_users`].
 pub(super) fn render(member: &Arc<Member>, metrics: &Metrics, names_users: bool) -> String {
-    crate::notices::current(member, metrics);
+    notices::current(member, metrics);
     let mut text = metrics.render(&Gauges { names_users, ..read(member, metrics) });
     text += &cluster_info(member);
     RedisService::of(member).render_metrics(&mut text);
@@ -35,15 +37,6 @@ fn cluster_info(member: &Member) -> String {
          # TYPE quorate_cluster_info gauge\n\
          quorate_cluster_info{{cluster_id=\"{id:x}\",incarnation=\"{incarnation:x}\"}} 1\n"
     )
-}
-
-/// The members whose data differs now. Also renews the time of the last disagreement in `metrics`.
-pub(crate) fn disagreement(member: &Member, metrics: &Metrics) -> Option<Disagreement> {
-    let found = member.node().health.disagreement()?;
-    let names = member.cluster.members().into_iter().map(|member| (member.id, member.name));
-    let found =
-        Disagreement::new(&found.members, names, found.has_majority, found.last_equal_index);
-    Some(metrics.last_disagreement.observe(found))
 }
 
 /// Reads the current values of the gauges. A leader that has lost its majority is not reported as leader, because an

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub(crate) mod access;
 pub(crate) mod console;
-pub(crate) mod gauges;
+mod gauges;
 mod pages;
 pub(crate) mod path;
 pub(crate) mod peers;

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixDatagram;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_proto::quorate::operate::RecordBackupRequest;
 use quorate_proto::quorate::operate::operate_client::OperateClient;
+use quorate_proto::quorate::operate::{RecordBackupRequest, ReplaceRequest};
 use quorate_tasks::clock;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -108,7 +108,7 @@ async fn dead_and_hung_members_and_a_lost_majority_are_reported_until_they_end()
 
     cluster.members[1..].iter_mut().for_each(Server::restart);
     until_no_notice(&cluster.members[0]).await;
-    cluster.members[0].until_line("this has ended: cannot reach member3", TIMEOUT).await;
+    cluster.members[0].until_line("no longer reported: cannot reach member3", TIMEOUT).await;
 
     cluster.members[1].signal(Signal::STOP);
     let all = until_notice(&cluster.members[0], "unreachable").await;
@@ -190,7 +190,10 @@ async fn unstarted_members_do_not_hide_that_the_next_failure_stops_writes() {
     let url = MemberAddresses::free("new").peer_url;
     let id = status(cluster.members[2].endpoint()).await.unwrap().header.unwrap().member_id;
     let change = async |line: String| until(&line, async || try_ctl(&at, &line).ok()).await;
-    change(format!("member replace {id:x} --peer-urls={url}")).await;
+    let replacement = ReplaceRequest { id, peer_urls: vec![url.clone()] };
+    let mut operate = OperateClient::new(channel(&at, TIMEOUT));
+    until_true("the replacement", async || operate.replace(replacement.clone()).await.is_ok())
+        .await;
     let all = until_notice(&cluster.members[0], "left_over").await;
     assert!(all.contains("the replacement of member3 is not complete"), "{all}");
     let notices = top(&at, "");

@@ -45,6 +45,7 @@ pub use self::process::{Process, open_files};
 pub use self::text::Family;
 pub use self::timeline::{SAMPLE_INTERVAL, Sample, Timeline};
 pub use self::writes::Writes;
+use crate::notices::Board;
 
 /// The number of records per sync of the log: 1 to 8192.
 static LOG_BATCH_BOUNDS: [u64; 14] = doubling(1);
@@ -84,7 +85,7 @@ pub struct Metrics {
     backend_commit: Histogram,
     peers: PeerFamilies,
     /// What the member has seen that needs an operator.
-    pub notices: crate::notices::Board,
+    pub notices: Board,
     /// TLS certificates.
     pub certificates: Certificates,
     /// How often this member, as the leader, has removed retained history before the end of its period.
@@ -123,18 +124,6 @@ impl Metrics {
     /// reported by user.
     pub fn new(methods: &'static [MethodName], is_extensive: bool, features: Vec<Feature>) -> Self {
         let registry = Registry::new();
-        let wal_fsync = histogram(
-            &registry,
-            "etcd_disk_wal_fsync_duration_seconds",
-            "Duration of syncs of the log in seconds.",
-            doubling_seconds(0.001, 14),
-        );
-        let backend_commit = histogram(
-            &registry,
-            "etcd_disk_backend_commit_duration_seconds",
-            "Duration of checkpoints of the storage in seconds.",
-            doubling_seconds(0.001, 14),
-        );
         Metrics {
             calls: Calls::new(methods, is_extensive),
             peers: PeerFamilies::new(&registry),
@@ -180,11 +169,21 @@ impl Metrics {
             health_checks: Default::default(),
             leader_changes: AtomicU64::new(0),
             wal_bytes: AtomicU64::new(0),
-            wal_fsync,
+            wal_fsync: histogram(
+                &registry,
+                "etcd_disk_wal_fsync_duration_seconds",
+                "Duration of syncs of the log in seconds.",
+                doubling_seconds(0.001, 14),
+            ),
             timeline: Timeline::default(),
-            backend_commit,
+            backend_commit: histogram(
+                &registry,
+                "etcd_disk_backend_commit_duration_seconds",
+                "Duration of checkpoints of the storage in seconds.",
+                doubling_seconds(0.001, 14),
+            ),
             registry,
-            notices: crate::notices::Board::default(),
+            notices: Board::default(),
             certificates: Certificates::default(),
             retention_evictions: AtomicU64::new(0),
             last_disagreement: LastDisagreement::default(),

@@ -6,6 +6,7 @@
 
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::{RateLimit, retention_change};
+use quorate_proto::quorate::operate::RecordBackupRequest;
 use quorate_proto::quorate::operate::{CopyChange, copy_change};
 use quorate_raft::StateLock;
 use quorate_state::{Api, Auth};
@@ -126,6 +127,14 @@ pub(super) fn of_rate_limit(limit: &RateLimit) -> Record {
     let mut fields = Fields::default();
     fields.text("user-name", &limit.user).plain("writes-per-second", limit.writes_per_second);
     record(Api::Etcd, "SetRateLimit", "changed the rate limit of a user", fields)
+}
+
+/// The record of a backup's dismissal; `None` for the routine record of its success.
+pub(super) fn of_backup(request: &RecordBackupRequest) -> Option<Record> {
+    let mut fields = Fields::default();
+    fields.text("location", &request.location);
+    let record = record(Api::Etcd, "DismissBackup", "dismissed a backup", fields);
+    (request.valid_seconds == 0).then_some(record)
 }
 
 /// The record of a change of retention; `None` for one that the leader makes on its own.

@@ -2,6 +2,7 @@
 
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_proto::quorate::command::Rollback;
 use quorate_proto::quorate::command::command::Body;
 use quorate_raft::StateLock;
 use quorate_state::{Api, Applied, OpResult, Response, TxnResult, model_command};
@@ -43,14 +44,7 @@ impl Write {
                 etcd("DeleteRange", &|record| add_delete(&mut record.keys, delete))
             }
             Body::Txn(txn) => Write::Txn(txn.clone()),
-            Body::Rollback(rollback) => etcd("Rollback", &|record| {
-                record.keys.object(|key| {
-                    key.text("action", "rollback").text("key", &rollback.key);
-                    let end = &rollback.range_end;
-                    if end.is_empty() { key } else { key.text("range_end", end) }
-                });
-                record.details.plain("to_revision", rollback.revision);
-            }),
+            Body::Rollback(rollback) => etcd("Rollback", &|record| add_rollback(record, rollback)),
             Body::Import(import) => etcd("Import", &|record| {
                 for it in &import.keys {
                     let action = if it.delete { "delete" } else { "put" };
@@ -83,12 +77,7 @@ impl Write {
                     None => Write::Single(record),
                 }
             }
-            Body::RecordBackup(backup) if backup.valid_seconds == 0 => {
-                etcd("DismissBackup", &|record| {
-                    record.details.text("location", &backup.location);
-                })
-            }
-            Body::RecordBackup(_) => return None,
+            Body::RecordBackup(backup) => Write::Single(access::of_backup(backup)?),
             Body::RateLimit(limit) => Write::Single(access::of_rate_limit(limit)),
             model_command!() => match client.note() {
                 Some(note) => Write::Single(note.record()),
@@ -155,6 +144,15 @@ fn add_response(record: &mut Record, response: &Response, revision: i64) {
         Response::LeaseRevoke(_) => _ = record.details.plain("revision", revision),
         _ => {}
     }
+}
+
+fn add_rollback(record: &mut Record, rollback: &Rollback) {
+    record.keys.object(|key| {
+        key.text("action", "rollback").text("key", &rollback.key);
+        let end = &rollback.range_end;
+        if end.is_empty() { key } else { key.text("range_end", end) }
+    });
+    record.details.plain("to_revision", rollback.revision);
 }
 
 fn add_put(keys: &mut List, put: &PutRequest) {
