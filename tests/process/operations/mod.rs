@@ -2,7 +2,7 @@
 
 mod audit;
 pub(crate) mod backup;
-mod console;
+pub(crate) mod console;
 mod console_data;
 pub(crate) mod continuous;
 pub(crate) mod copy;
@@ -19,6 +19,7 @@ pub(crate) mod notices;
 mod operator;
 mod pages;
 mod process;
+mod reports;
 mod rollout;
 mod runbook;
 mod sync;

@@ -63,7 +63,7 @@ mod transaction;
 mod turn;
 mod turns;
 
-pub use record::{Record, Version};
+pub use record::{ROOT as REPORTS_PREFIX, Record, Version};
 pub use report::{Report, Status};
 pub use reporter::Reporter;
 pub use turn::Turn;

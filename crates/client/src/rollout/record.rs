@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::cluster_id::ClusterId;
 
 /// The keys of all reports begin with this.
-pub(super) const ROOT: &[u8] = b"quorate-reports:";
+pub const ROOT: &[u8] = b"quorate-reports:";
 
 /// A longer error is cut off, because everybody who waits for a change reads all records.
 const ERROR_BYTES_MAX: usize = 1024;

@@ -50,8 +50,8 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn write(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let Some(name) = printable(key) else {
-            let text = format!("the key {} is not text and cannot be exported", readable(key));
+        let Ok(name) = str::from_utf8(key) else {
+            let text = format!("the key {} is not UTF-8 and cannot be exported", readable(key));
             return Err(Error::General(text));
         };
         match self.style {
@@ -85,26 +85,36 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The bytes as text, unless they contain characters that a parser refuses or changes.
-fn printable(bytes: &[u8]) -> Option<&str> {
-    let is_altered = |c: char| matches!(c, '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffe}'..='\u{ffff}' | '\u{feff}');
-    str::from_utf8(bytes).ok().filter(|text| !text.contains(is_altered))
+/// Whether a parser refuses or changes `c` unless it is escaped, although JSON does not require that.
+fn is_fragile(c: char) -> bool {
+    matches!(
+        c,
+        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+    )
 }
 
 /// A JSON string, which is also a YAML string in double quotes.
 fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    let mut quoted = String::with_capacity(text.len() + 2);
+    for c in serde_json::Value::from(text).to_string().chars() {
+        if is_fragile(c) {
+            quoted.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            quoted.push(c);
+        }
+    }
+    quoted
 }
 
 fn json_value(value: &[u8]) -> String {
-    match printable(value) {
+    match str::from_utf8(value).ok() {
         Some(text) => quoted(text),
         None => format!("{{{}: {}}}", quoted(BASE64), quoted(&STANDARD.encode(value))),
     }
 }
 
 fn yaml_value(value: &[u8]) -> String {
-    match printable(value) {
+    match str::from_utf8(value).ok() {
         Some(text) if is_plain(text) => text.to_owned(),
         Some(text) if is_block(text) => {
             let (mark, lines) = match text.strip_suffix('\n') {
@@ -136,6 +146,7 @@ fn is_block(text: &str) -> bool {
     lines.contains('\n')
         && !text.starts_with(char::is_whitespace)
         && !text.contains(|c: char| c.is_control() && c != '\n' && c != '\t')
+        && !text.contains(is_fragile)
         && !lines.ends_with('\n')
         && lines.split('\n').all(|line| line.is_empty() || !line.trim().is_empty())
 }
@@ -202,6 +213,9 @@ mod tests {
             "\u{7f}",
             "\u{85}",
             "\u{feff}a",
+            "a\u{2028}b\u{2029}",
+            "a\u{2028}\nb\n",
+            "\u{9b}\u{fffe}\u{ffff}",
             "%a",
             "@a",
             "a:",
@@ -226,10 +240,7 @@ mod tests {
             let text = written(style, &pairs);
             assert_eq!(parsed(&text), expected, "{text}");
             // Also try each text as the first key of a file, because the first key determines which format is detected.
-            for key in texts
-                .into_iter()
-                .filter(|key| !key.is_empty() && printable(key.as_bytes()).is_some())
-            {
+            for key in texts.into_iter().filter(|key| !key.is_empty()) {
                 let text = written(style, &[(key, b"value")]);
                 assert_eq!(parsed(&text), [(key.into(), "value".into())], "{text}");
             }

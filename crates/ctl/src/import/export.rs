@@ -22,6 +22,7 @@ use crate::flags::GlobalFlags;
 use crate::keys::moment::revision_at;
 use crate::keys::past::Source;
 use crate::keys::path::{Siblings, directory_prefix};
+use crate::keys::reports;
 use crate::keys::time::Time;
 use crate::print::Format;
 use crate::terminal::paint::{counted, readable};
@@ -31,7 +32,8 @@ pub(crate) const HELP: &str = "\
 Writes all keys that begin with PREFIX, with their values, as YAML or with `-w json` as JSON.
 
 The file is meant for people: edit it, review it, keep it in version control, and apply it with `import`. Keys with a \
-lease are left out, because they would never expire after an import. Use `snapshot save` for backups.
+lease are left out, because they would never expire after an import. So are the keys below quorate-reports:, \
+unless PREFIX names them. Use `snapshot save` for backups.
 
 With --format=files, each key below PREFIX becomes a file in DIRECTORY, which must be new, or empty except for .git. If \
 a key cannot be a file in it, nothing is written.
@@ -100,7 +102,7 @@ pub(crate) async fn run(
 }
 
 impl ExportArgs {
-    /// Passes each key that has `prefix` and no lease to `add`, in order.
+    /// Passes each key that has `prefix` to `add`, in order, except for those of running clients.
     async fn read(
         &self,
         client: &Client,
@@ -115,8 +117,11 @@ impl ExportArgs {
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         let mut pages = Source::find(client, &request).await?.pages(client, request);
         let mut leased = 0_u64;
+        let mut skipped = 0_u64;
         let mut siblings = Siblings::of(prefix);
-        while let Some(page) = pages.next().await? {
+        while let Some(mut page) = pages.next().await? {
+            skipped +=
+                page.extract_if(.., |kv| reports::is_skipped(prefix, &kv.key)).count() as u64;
             siblings.count(page.iter().map(|kv| &kv.key[..]));
             for kv in page {
                 if kv.lease == 0 { add(kv)? } else { leased += 1 }
@@ -125,6 +130,9 @@ impl ExportArgs {
         siblings.warn();
         if leased > 0 {
             eprintln!("Left out {} with a lease.", counted(leased, "key"));
+        }
+        if skipped > 0 {
+            eprintln!("Left out {} below quorate-reports:.", counted(skipped, "key"));
         }
         Ok(())
     }

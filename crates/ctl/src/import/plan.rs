@@ -17,6 +17,7 @@ use crate::client::range::range;
 use crate::error::Error;
 use crate::keys::diff::{self, Difference};
 use crate::keys::past::is_refusal;
+use crate::keys::reports;
 
 /// A comparison starts over at most this often because its revision was compacted.
 const RESTARTS_MAX: usize = 5;
@@ -24,7 +25,7 @@ const RESTARTS_MAX: usize = 5;
 /// The state that an import or a copy establishes.
 pub(super) struct Goal {
     pub(super) keys: BTreeMap<Bytes, Bytes>,
-    /// No other key with this prefix remains, unless it has a lease.
+    /// No other key with this prefix remains, unless it has a lease or is a report.
     pub(super) prune: Option<Bytes>,
     /// These lists, as in `Shapes::lists`, have no other items, unless those have a lease.
     pub(super) lists: BTreeSet<Bytes>,
@@ -193,7 +194,10 @@ impl Goal {
                 stem.ends_with(b"[")
                     || first.count(&known) + first.count(&Vec::from_iter(&keys)) > 0
             });
-            let is_deleted = |key: &&Bytes| stem.is_none_or(|stem| is_list && is_item(stem, key));
+            let is_deleted = |key: &&Bytes| match stem {
+                Some(stem) => is_list && is_item(stem, key),
+                None => !reports::is_skipped(self.prune.as_deref().unwrap_or_default(), key),
+            };
             deleted.extend(keys.iter().filter(is_deleted).cloned());
             others.extend(keys);
         }

@@ -124,12 +124,28 @@ async fn revert(
         let revision = restore_with_lease(client, now, earlier).await?;
         return Ok(Some((plan, revision)));
     }
+    let revision = write(client, &plan, flags).await?;
+    Ok(Some((plan, revision)))
+}
+
+/// Makes the `changes` of a rollback, and returns their revision. It is a single one, because an import may be as large
+/// as a rollback. Fails if another client has changed one of their keys.
+pub(crate) async fn write_atomically(
+    client: &Client,
+    changes: Vec<Difference>,
+    flags: &GlobalFlags,
+) -> Result<i64, Error> {
+    write(client, &Plan { changes, ..Plan::default() }, flags).await
+}
+
+/// Applies `plan`, and returns its last revision.
+async fn write(client: &Client, plan: &Plan, flags: &GlobalFlags) -> Result<i64, Error> {
     // Deletions take room, too.
     let sizes = plan.changes.iter().flat_map(|it| it.new.as_ref().or(it.old.as_ref()));
     let sizes = sizes.map(|kv| (kv.key.clone(), kv.value.clone())).collect();
     let client = client.with_flags(&with_room_for(&sizes, flags))?;
-    match Batches::new(&client, &plan, false).await?.apply(&client).await {
-        Ok(revisions) => Ok(Some((plan, *revisions.end()))),
+    match Batches::new(&client, plan, false).await?.apply(&client).await {
+        Ok(revisions) => Ok(*revisions.end()),
         Err(Failure::Outdated) => Err(conflict()),
         Err(Failure::Other(error)) => Err(error),
     }

@@ -7,6 +7,7 @@
 //! - [`leased`]: the flag `--keep-leases`
 //! - [`message`]: the flag `--message`
 //! - [`preview`]: the flags `--dry-run`, `--exit-code` and `--keys-only`
+//! - [`reports`]: which commands skip the keys of rollouts
 //! - [`rollout`]: who has applied a change, and the flag `--wait`
 
 pub(crate) mod diff;
@@ -16,5 +17,6 @@ pub(crate) mod moment;
 pub(crate) mod past;
 pub(crate) mod path;
 pub(crate) mod preview;
+pub(crate) mod reports;
 pub(crate) mod rollout;
 pub(crate) mod time;

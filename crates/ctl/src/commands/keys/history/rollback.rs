@@ -2,6 +2,9 @@
 //!
 //! The command first requests a dry run, and shows the changes. It then requests the rollback, and passes the revision
 //! at which the dry run was made. The server therefore applies either exactly the changes that were shown, or nothing.
+//!
+//! The server cannot leave out a part of the range. So if reports are among the changes, the command writes the others
+//! itself, as `undo` does.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -25,12 +28,13 @@ use crate::client::range::key_range;
 use crate::client::{Client, Repeat, Session, client_and_format};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
-use crate::import::revert::UndoOnFailureArgs;
+use crate::import::revert::{UndoOnFailureArgs, write_atomically};
 use crate::keys::diff::{self, Difference};
 use crate::keys::moment::{explain_unsupported, is_future, revision_at};
 use crate::keys::past::{is_refusal, note_if_compacted};
 use crate::keys::path::{SiblingArgs, Siblings, shell_word};
 use crate::keys::preview::PreviewArgs;
+use crate::keys::reports;
 use crate::keys::rollout::{Change, Scope, Written};
 use crate::keys::time::EXAMPLES;
 use crate::keys::time::Time;
@@ -42,8 +46,9 @@ pub(crate) const HELP: &str = "\
 Restores the keys that begin with PREFIX to an earlier revision, after showing what changes and asking for confirmation.
 
 The rollback is one new revision, so it is atomic and can be undone. If another client changes a key with the prefix \
-meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone. A rollback of more than 32 MiB \
-is refused. So is one of /app that would change /app2/x: end PREFIX with /, or select one key with --exact. `undo` \
+meanwhile, nothing is applied. Keys that have a lease, or had one then, are left alone, and so is quorate-reports: \
+unless PREFIX names it. A rollback of more than 32 MiB is refused. So is one of /app that would change /app2/x: \
+end PREFIX with /, or select one key with --exact. `undo` \
 takes back one revision and keeps later ones.
 
 --to names the last good state: a revision from `history`, a time, or a duration before now. A time without a zone is \
@@ -127,7 +132,8 @@ pub(crate) async fn run(
         skips_purged: args.skip_purged,
         includes_siblings: args.siblings.include_siblings,
     };
-    let plan = rollback.send(&client, None).await?;
+    let mut plan = rollback.send(&client, None).await?;
+    let has_reports = remove_reports(&mut plan, args.prefix.as_bytes());
     let keys = plan.changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| &kv.key[..]);
     let mut siblings = Siblings::of(args.prefix.as_bytes());
     args.siblings.check(siblings.count(keys), " For only that key, add --exact.")?;
@@ -144,11 +150,11 @@ pub(crate) async fn run(
         if !args.yes {
             confirm_changes()?;
         }
-        let applied = rollback.send(&client, Some(header_revision(&plan))).await?;
-        written = Some(match applied.changed {
-            // The response was lost, and a dry run has found nothing left to do.
-            0 => last_change(&client, &plan.changes[0]).await?,
-            _ => header_revision(&applied),
+        written = Some(if has_reports {
+            let changes = plan.changes.iter().map(Difference::of_event).collect();
+            Box::pin(write_atomically(&client, changes, flags)).await?
+        } else {
+            rollback.apply(&client, &plan).await?
         });
     }
     if is_json {
@@ -167,6 +173,18 @@ pub(crate) async fn run(
         return args.preview.end_dry_run(plan.changes.len());
     }
     wait(args, &client, &plan, written, flags).await
+}
+
+/// Removes the reports from the `plan` for `prefix`. Returns whether it would have changed any.
+fn remove_reports(plan: &mut RollbackResponse, prefix: &[u8]) -> bool {
+    plan.leased_keys.retain(|key| !reports::is_skipped(prefix, key));
+    let is_report =
+        |event: &mut Event| event.kv.iter().any(|kv| reports::is_skipped(prefix, &kv.key));
+    let count = plan.changes.extract_if(.., is_report).count();
+    if count > 0 {
+        eprintln!("Left alone: {} below quorate-reports:", counted(count, "key"));
+    }
+    count > 0
 }
 
 /// Waits for the reporters. `written` is the revision that has applied `plan`, unless that was empty.
@@ -230,6 +248,16 @@ struct Rollback<'a> {
 }
 
 impl Rollback<'_> {
+    /// Applies the changes that the dry run `plan` has listed, and returns their revision.
+    async fn apply(&self, client: &Client, plan: &RollbackResponse) -> Result<i64, Error> {
+        let applied = self.send(client, Some(header_revision(plan))).await?;
+        match applied.changed {
+            // The response was lost, and a dry run has found nothing left to do.
+            0 => last_change(client, &plan.changes[0]).await,
+            _ => Ok(header_revision(&applied)),
+        }
+    }
+
     /// Applies the changes that a dry run has listed at `seen_revision`. If `seen_revision` is `None`, performs the dry
     /// run instead.
     async fn send(
