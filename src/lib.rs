@@ -25,7 +25,8 @@
 //! The layers above the state share [`quorate_base`] (flags, limits, logging, memory, metrics and TLS), [`tasks`]
 //! (threads, tasks and clocks) and [`pb`] (protobuf messages). Further crates are `etcd-files` (etcd's file formats),
 //! `space` (disk space accounting), `dns-srv` (DNS SRV lookups), `dial` (opens connections), `http1` (one request),
-//! `pagetable` (replaces a dependency of sled), `client` (the Rust client) and `ctl` (`quoratectl`).
+//! `locks` (who holds a lock), `pagetable` (replaces a dependency of sled), `client` (the Rust client) and `ctl`
+//! (`quoratectl`).
 //!
 //! Redis, ZooKeeper and DynamoDB each have a directory in `apis/`, which a reader of the store can skip.
 //!

@@ -63,7 +63,7 @@ follow_guides() {
 
 if [ -z "$programs" ]; then
     target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/install
-    cargo package --locked --allow-dirty --all-features --target-dir="$target" --package=quorate-{dial,proto,tls,client}
+    cargo package --locked --allow-dirty --all-features --target-dir="$target" --package=quorate-{dial,locks,proto,tls,client}
     commit=$(git rev-parse HEAD)
     cargo install --locked --git "file://$repository" --rev="$commit" --root="$scratch/cargo" --target-dir="$target" \
         quorate-programs

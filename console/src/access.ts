@@ -1,5 +1,5 @@
 /** Roles and their permissions, and what they allow the user to read. */
-import { post } from "./api";
+import { get, post } from "./api";
 import { type Bytes, EMPTY, fromBase64, OPEN_END, prefixEnd } from "./bytes";
 import { type Folder, folder } from "./tree";
 
@@ -33,29 +33,33 @@ export async function rolesOf(name: string): Promise<string[]> {
   return (await post<{ roles?: string[] }>("v3/auth/user/get", { name })).roles ?? [];
 }
 
+/** A permission in the form of the JSON gateway. */
+interface Permission {
+  permType?: Grant["type"];
+  key?: string;
+  range_end?: string;
+}
+
+function grantOf({ permType = "READ", key = "", range_end }: Permission): Grant {
+  // No key is empty, and a request for the empty key is invalid.
+  const start = fromBase64(key) || ROOT_GRANT.start;
+  return { type: permType, start, end: range_end ? fromBase64(range_end) : (`${start}\0` as Bytes) };
+}
+
 export async function grantsOfRole(role: string): Promise<Grant[]> {
   if (role === "root") {
     return [ROOT_GRANT];
   }
-  type Permission = { permType?: Grant["type"]; key?: string; range_end?: string };
   const { perm = [] } = await post<{ perm?: Permission[] }>("v3/auth/role/get", { role });
-  return perm.map(({ permType = "READ", key = "", range_end }) => {
-    const start = fromBase64(key);
-    return { type: permType, start, end: range_end ? fromBase64(range_end) : (`${start}\0` as Bytes) };
-  });
+  return perm.map(grantOf);
 }
 
-/**
- * The permissions of `user`, which is null if authentication is disabled. Roles cannot be read without a majority. The
- * page then asks for everything, and the member refuses what the user may not read.
- */
+/** The permissions of the current `user`, which is null without authentication. Unlike roles, they need no majority. */
 export async function grantsOf(user: string | null): Promise<Grant[]> {
-  try {
-    const roles = user === null || user === "root" ? ["root"] : await rolesOf(user);
-    return roles.includes("root") ? [ROOT_GRANT] : (await Promise.all(roles.map(grantsOfRole))).flat();
-  } catch {
+  if (user === null || user === "root") {
     return [ROOT_GRANT];
   }
+  return (await get<{ permissions: Permission[] }>("session")).permissions.map(grantOf);
 }
 
 /**

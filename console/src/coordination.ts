@@ -1,9 +1,8 @@
-/** Leases, locks and ZooKeeper's sessions, polled every few seconds. */
-import { effect, signal } from "@preact/signals";
-import { get, messageOf, ranges } from "./api";
-import { type Bytes, fromBase64 } from "./bytes";
-import { figure, overview, ownMember } from "./cluster";
-import * as zookeeper from "./zookeeper";
+/** Leases and locks, and how to end them. The member decides who holds a lock. */
+import { Failure } from "./action";
+import { get, messageOf, pair, post, type RawPair, ranges } from "./api";
+import { type Bytes, EMPTY, fromBase64 } from "./bytes";
+import { plural, sentence } from "./format";
 
 interface RawLease {
   id: string;
@@ -13,8 +12,13 @@ interface RawLease {
   key_count: number;
 }
 
+/** Whether the first of a queue holds the lock; see `Standing` in `crates/locks`. */
+export type Standing = "held" | "handover" | "blocked" | "unknown";
+
 interface RawLock {
   name: string;
+  state: Standing;
+  blocked_by: string | null;
   queue: { key: string; lease_id: string; create_revision: number }[];
 }
 
@@ -28,8 +32,7 @@ interface Listed {
 export interface Lease {
   id: string;
   ttlSeconds: number;
-  /** When it expires on this page's clock, in milliseconds. */
-  endsAt: number;
+  remainingSeconds: number;
   keys: Bytes[];
   keyCount: number;
 }
@@ -44,19 +47,18 @@ export interface Claim {
 
 export interface Lock {
   name: Bytes;
+  state: Standing;
+  blockedBy: Bytes | undefined;
   queue: Claim[];
 }
 
 export interface Coordination {
   leaseCount: number;
+  /** The first ones, by id. */
   leases: Lease[];
   locks: Lock[];
   isComplete: boolean;
-  /** A text says why they cannot be read. Undefined if the member does not serve ZooKeeper. */
-  sessions: zookeeper.Sessions | string | undefined;
 }
-
-export const coordination = signal<Coordination | undefined>(undefined);
 
 /** The maximum number of locks whose values are read, and of entries in the queue of each. */
 const LOCKS_READ_MAX = 50;
@@ -66,61 +68,81 @@ async function locks(found: RawLock[]): Promise<Lock[]> {
   const read = found.slice(0, LOCKS_READ_MAX).flatMap((lock) => lock.queue.slice(0, QUEUE_READ_MAX));
   const pairs = await ranges(read.map(({ key }) => ({ key: fromBase64(key) })));
   const values = new Map(pairs.flatMap((it) => it.pairs).map(({ key, value }) => [key, value]));
-  return found.map(({ name, queue }) => ({
+  return found.map(({ name, state, blocked_by, queue }) => ({
     name: fromBase64(name),
+    state,
+    blockedBy: blocked_by === null ? undefined : fromBase64(blocked_by),
     queue: queue.map((claim) => {
       const key = fromBase64(claim.key);
       return {
         key,
         leaseId: claim.lease_id,
         createRevision: claim.create_revision,
-        value: values.get(key) ?? ("" as Bytes),
+        value: values.get(key) ?? EMPTY,
       };
     }),
   }));
 }
 
-async function poll(): Promise<Coordination> {
+export async function readCoordination(): Promise<Coordination> {
   const found = await get<Listed>("leases");
-  const now = performance.now();
-  const read = await locks(found.locks);
-  const member = ownMember.peek();
-  const hasZooKeeper = member && figure(member, "quorate_zookeeper_sessions") !== undefined;
   return {
     leaseCount: found.lease_count,
     leases: found.leases.map((lease) => ({
       id: lease.id,
       ttlSeconds: lease.ttl_seconds,
-      endsAt: now + lease.remaining_ms,
+      remainingSeconds: lease.remaining_ms / 1000,
       keys: lease.keys.map(fromBase64),
       keyCount: lease.key_count,
     })),
-    locks: read,
+    locks: await locks(found.locks),
     isComplete: found.is_complete,
-    sessions: hasZooKeeper ? await zookeeper.sessions().catch(messageOf) : undefined,
   };
 }
 
-/** Polls after each poll of the cluster, unless the previous request is still pending. Returns a function that stops. */
-export function watchCoordination(): () => void {
-  let [isAsking, isStopped] = [false, false];
-  const stop = effect(() => {
-    if (overview.value === undefined || isAsking) {
-      return;
-    }
-    isAsking = true;
-    // After a failure, the page keeps the old data.
-    poll()
-      .then((found) => (coordination.value = isStopped ? coordination.peek() : found))
-      .catch(() => undefined)
-      .finally(() => {
-        isAsking = false;
-      });
-  });
-  return () => {
-    stop();
-    isStopped = true;
-    // Clear the data, because the next user may have other permissions.
-    coordination.value = undefined;
-  };
+const decimalId = (id: string): string => BigInt.asIntN(64, BigInt(`0x${id}`)).toString();
+
+/** The part of a key that the member's list keeps even if it shortens the key. */
+const startOf = (key: Bytes): string => key.slice(0, 240);
+
+const timeToLive = (id: string) =>
+  post<{ grantedTTL?: string; keys?: string[] }>("v3/lease/timetolive", { ID: decimalId(id), keys: true });
+
+/**
+ * Revokes the lease `id`, unless `objection` returns how it differs from what the user has seen. etcd's API has no
+ * conditional revocation, so that check comes just before, with a linearizable read.
+ */
+async function revokeUnless(id: string, objection: () => Promise<string | undefined>): Promise<void> {
+  const reason = await objection().catch((error) => `Refused: ${sentence(messageOf(error))}`);
+  if (reason !== undefined) {
+    throw new Failure("refused", `${reason} Nothing was changed.`);
+  }
+  await post("v3/lease/revoke", { ID: decimalId(id) });
 }
+
+/** Revokes the lease of `holder`, if that still has its place in the queue. */
+export const release = (holder: Claim): Promise<void> =>
+  revokeUnless(holder.leaseId, async () => {
+    const { keys = [] } = await timeToLive(holder.leaseId);
+    for (const key of keys.filter((it) => startOf(fromBase64(it)) === startOf(holder.key))) {
+      const { kvs: [found] = [] } = await post<{ kvs?: RawPair[] }>("v3/kv/range", { key, keys_only: true });
+      if (found && pair(found).createRevision === holder.createRevision) {
+        return undefined;
+      }
+    }
+    return `Lease ${holder.leaseId} no longer holds this lock.`;
+  });
+
+/** Revokes `lease`, if it still has the keys that were shown. */
+export const revoke = (lease: Lease): Promise<void> =>
+  revokeUnless(lease.id, async () => {
+    const { grantedTTL, keys = [] } = await timeToLive(lease.id);
+    if (grantedTTL === undefined) {
+      return `Lease ${lease.id} has already ended.`;
+    }
+    const starts = new Set(keys.map((key) => startOf(fromBase64(key))));
+    const isSame = keys.length === lease.keyCount && lease.keys.every((key) => starts.has(startOf(key)));
+    return isSame
+      ? undefined
+      : `The keys of lease ${lease.id} have changed: it has ${plural(keys.length, "key")}.`;
+  });

@@ -1,6 +1,7 @@
 /** DynamoDB's tables and items, read with the API's own requests. */
 import { post } from "./api";
 import { PAGE_ROWS, type Source } from "./pager";
+import { matcher, unescaped } from "./search";
 
 /** A value with its type, such as `{"S": "text"}`. */
 export type Attribute = Record<string, unknown>;
@@ -31,13 +32,13 @@ export async function expiryAttribute(TableName: string): Promise<string | undef
   return (await post<Raw>("dynamodb/DescribeTimeToLive", { TableName })).TimeToLiveDescription.AttributeName;
 }
 
-/** The names of the tables that contain `search`, in any case. */
+/** The names of the tables that match `search`. */
 export const tableNames =
   (search: string): Source<string, string> =>
   async (ExclusiveStartTableName) => {
     type Raw = { TableNames: string[]; LastEvaluatedTableName?: string };
     const raw = await post<Raw>("dynamodb/ListTables", { ExclusiveStartTableName });
-    const rows = raw.TableNames.filter((name) => name.toLowerCase().includes(search.toLowerCase()));
+    const rows = raw.TableNames.filter(matcher(search));
     return { rows, next: raw.LastEvaluatedTableName };
   };
 
@@ -46,13 +47,13 @@ export const keyNames = (table: Table): string[] => table.KeySchema.map((key) =>
 export const keyType = (table: Table, name: string): string =>
   table.AttributeDefinitions.find((it) => it.AttributeName === name)?.AttributeType ?? "S";
 
-export type Search =
-  /** A Query for the items with this partition key. */
-  | { kind: "partition"; text: string }
-  /** A Scan for the items in which one of `attributes` contains the text, or equals it as a number. */
-  | { kind: "contains"; text: string; attributes: string[] };
+export interface Search {
+  /** `partition` finds the items with this partition key, `contains` those with the text in any attribute. */
+  kind: "partition" | "contains";
+  text: string;
+}
 
-/** The operation and the parameters that find the items of `search`. */
+/** The operation and the parameters that read the candidates for `search`. */
 export function requestFor(table: Table, search: Search): [string, object] {
   const { TableName } = table;
   if (search.text === "") {
@@ -63,22 +64,24 @@ export function requestFor(table: Table, search: Search): [string, object] {
     const expression = {
       KeyConditionExpression: "#key = :key",
       ExpressionAttributeNames: { "#key": name },
-      ExpressionAttributeValues: { ":key": { [keyType(table, name)]: search.text } },
+      ExpressionAttributeValues: { ":key": { [keyType(table, name)]: unescaped(search.text) } },
     };
     return ["Query", { TableName, Limit: PAGE_ROWS, ...expression }];
   }
-  const isNumber = /^-?\d{1,19}(\.\d{1,19})?$/.test(search.text);
-  const condition = (_: string, at: number) =>
-    `contains(#a${at}, :text)${isNumber ? ` OR #a${at} = :number` : ""}`;
-  const expression = {
-    FilterExpression: search.attributes.map(condition).join(" OR "),
-    ExpressionAttributeNames: Object.fromEntries(search.attributes.map((name, at) => [`#a${at}`, name])),
-    ExpressionAttributeValues: {
-      ":text": { S: search.text },
-      ...(isNumber && { ":number": { N: search.text } }),
-    },
-  };
-  return ["Scan", { TableName, Limit: SEARCHED_ITEMS, ...expression }];
+  // The API's filters cannot look into maps and lists, so the page compares the items itself.
+  return ["Scan", { TableName, Limit: SEARCHED_ITEMS }];
+}
+
+/** The strings in `attribute` at any depth, without the escapes that they have in JSON. */
+function stringsOf({ S, SS, L, M }: Attribute): string[] {
+  const inner = Object.values((L ?? M ?? []) as Item);
+  return [(S ?? SS ?? []) as string | string[], Object.keys(M ?? {}), ...inner.map(stringsOf)].flat();
+}
+
+/** Tests whether an attribute of an item contains `text`. */
+export function itemMatcher(text: string): (item: Item) => boolean {
+  const matches = matcher(text);
+  return (item) => Object.values(item).some((it) => matches(plainJson(it)) || stringsOf(it).some(matches));
 }
 
 export const items =
@@ -87,7 +90,8 @@ export const items =
     const [operation, parameters] = requestFor(table, search);
     type Raw = { Items: Item[]; LastEvaluatedKey?: Item };
     const raw = await post<Raw>(`dynamodb/${operation}`, { ...parameters, ExclusiveStartKey });
-    return { rows: raw.Items, next: raw.LastEvaluatedKey };
+    const rows = search.kind === "contains" ? raw.Items.filter(itemMatcher(search.text)) : raw.Items;
+    return { rows, next: raw.LastEvaluatedKey };
   };
 
 /** An attribute as JSON without types. Numbers keep all their digits, and bytes stay in base64. */

@@ -3,6 +3,7 @@ import { effect, signal } from "@preact/signals";
 import { writesUnderWay } from "./action";
 import { failures, isEditing, overview } from "./cluster";
 import { unsaved } from "./drafts";
+import { addressAt } from "./session";
 
 export const moving = signal(false);
 
@@ -42,7 +43,7 @@ async function move(): Promise<void> {
   const others = found?.members.filter((member) => member.id !== found.member_id) ?? [];
   for (const url of others.flatMap((member) => member.client_urls)) {
     if ((await hasConsole(url)) && mayMove()) {
-      location.assign(`${url}/console/${location.hash}`);
+      location.assign(addressAt(url));
       return;
     }
   }

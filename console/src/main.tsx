@@ -7,6 +7,7 @@ import { isEditing, isPageStale, overview, user, watchCluster } from "./cluster"
 import type { Draft } from "./drafts";
 import { followCluster } from "./failover";
 import { view } from "./route";
+import { followSessions } from "./session";
 import { guardPage, QuestionDialog, Tray } from "./views/action";
 import { ApiPage } from "./views/api";
 import { CoordinationPage } from "./views/coordination";
@@ -81,5 +82,6 @@ function App() {
 
 render(<App />, document.getElementById("app") as HTMLElement);
 guardPage();
+followSessions();
 watchCluster(() => (refreshes.value += 1));
 followCluster();

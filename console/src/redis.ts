@@ -1,8 +1,9 @@
 /** Redis keys and their values. */
 import { type Grant, namesBelow } from "./access";
-import { type Excerpt, excerpt, post, type RawExcerpt } from "./api";
-import { type Bytes, toBase64 } from "./bytes";
+import { ApiError, type Excerpt, excerpt, post, type RawExcerpt } from "./api";
+import { type Bytes, readable, toBase64, toText } from "./bytes";
 import { chained, type Part } from "./pager";
+import { matcher } from "./search";
 
 export const DATABASES = 16;
 export const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
@@ -39,9 +40,34 @@ export async function value(
   return { key: keyOf(raw.key), rows, next: raw.next ?? undefined };
 }
 
-/** The keys with one of `prefixes` that match. An empty `type` matches all types. */
-export function keys(database: number, prefixes: Bytes[], search: string, type: string) {
-  return chained<Bytes, Key, string>(prefixes, async (prefix, cursor) => {
+/** Those of `names` that exist and match. A permission for single keys does not allow listing them. */
+async function namedKeys(database: number, names: Bytes[], search: string, type: string): Promise<Key[]> {
+  const matches = matcher(search);
+  const found: Key[] = [];
+  for (const name of names.filter((it) => matches(toText(it) ?? readable(it)))) {
+    try {
+      found.push((await value(database, name)).key);
+    } catch (error) {
+      if (!(error instanceof ApiError && error.status === 404)) {
+        throw error;
+      }
+    }
+  }
+  return found.filter((key) => type === "" || key.type === type);
+}
+
+/** The keys that match, among those that the user may read. An empty `type` matches all types. */
+export function keys(
+  database: number,
+  { prefixes, names }: ReturnType<typeof readableKeys>,
+  search: string,
+  type: string,
+) {
+  const scopes = search === "" ? prefixes : [...prefixes, names];
+  return chained<Bytes | Bytes[], Key, string>(scopes, async (prefix, cursor) => {
+    if (Array.isArray(prefix)) {
+      return { rows: await namedKeys(database, prefix, search, type), next: undefined };
+    }
     const request = { database, prefix: toBase64(prefix), search, type: type || undefined, cursor };
     const raw = await post<{ keys: RawKey[]; next: string | null }>("redis/keys", request);
     const rows = raw.keys.map(keyOf);

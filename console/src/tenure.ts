@@ -1,4 +1,4 @@
-/** Since when a lock is held. No key records that, so it is derived from the history of the lock's queue. */
+/** Since when a lock's holder is the first in its queue. No key records that, so it is derived from the queue's history. */
 import { range } from "./api";
 import type { Bytes } from "./bytes";
 import { keyChange, list } from "./history";
@@ -32,9 +32,8 @@ export async function readTenure(name: Bytes, created: number): Promise<Tenure |
     const page = await list(scope, REQUEST_CHANGES, revision, index);
     for (const change of page.changes ?? []) {
       [revision, index] = [Number(change.revision), change.index ?? 0];
-      const { key, kind, before } = keyChange(change.event ?? {});
-      const isHandover =
-        kind === "deleted" && before && before.createRevision < created && key === `${name}/${before.lease}`;
+      const { kind, before } = keyChange(change.event ?? {});
+      const isHandover = kind === "deleted" && before && before.createRevision < created;
       if (isHandover || revision <= created) {
         const timeMs = Number(change.time_unix_ms ?? 0);
         const isExact = isHandover || (await isReadable(scope.key, created));

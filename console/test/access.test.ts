@@ -14,10 +14,7 @@ test("keys that several roles permit are listed once", async () => {
     two: [range("a/b"), { ...range("a/", "a0"), permType: "READWRITE" }, range("c", "\0")],
   };
   const known = globalThis.fetch;
-  globalThis.fetch = async (_, init) => {
-    const { role } = JSON.parse(String(init?.body));
-    return new Response(JSON.stringify(role ? { perm: roles[role] } : { roles: Object.keys(roles) }));
-  };
+  globalThis.fetch = async () => Response.json({ permissions: Object.values(roles).flat() });
   const roots = await readableRoots("ann");
   globalThis.fetch = known;
   assert.deepEqual(

@@ -30,8 +30,8 @@ test("a free lock is held from the creation of its key", async () => {
   assert.deepEqual(await tenure([left(4, 3), joined(5), joined(6)]), { timeMs: 5000, isExact: true });
 });
 
-test("a successor holds the lock once the last older candidate has left", async () => {
-  const changes = [joined(5), joined(6), left(7, 3), left(8, 4), left(9, 6), left(10, 2, "q/inner/2")];
+test("a successor holds the lock once the last older key is gone", async () => {
+  const changes = [joined(5), joined(6), left(7, 3), left(8, 2, "q/color"), left(9, 6)];
   assert.deepEqual(await tenure(changes, 6), { timeMs: 8000, isExact: true });
 });
 

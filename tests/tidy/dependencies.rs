@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::Finding;
 
 /// The client, and the directories in `crates/` that it may depend on.
-const CLIENT_CRATES: &[&str] = &["client", "dial", "proto", "tls"];
+const CLIENT_CRATES: &[&str] = &["client", "dial", "locks", "proto", "tls"];
 
 /// Checks the dependencies in the manifests of [`CLIENT_CRATES`].
 pub(crate) fn check(files: &BTreeMap<String, String>) -> Vec<Finding> {

@@ -1,33 +1,42 @@
-/** Locks and elections with their waiting clients, the leases that expire next, and ZooKeeper's sessions. */
-import { useEffect } from "preact/hooks";
-import { post } from "../api";
-import { readable } from "../bytes";
-import { isEditing, user } from "../cluster";
-import { type Claim, coordination, type Lease, type Lock, watchCoordination } from "../coordination";
+/** Locks and elections with their waiting clients, leases, and ZooKeeper's sessions. */
+import type { Task } from "../action";
+import { isRefusal, messageOf } from "../api";
+import { abbreviated, type Bytes } from "../bytes";
+import { figure, isEditing, ownMember, POLL_MS, user } from "../cluster";
+import {
+  type Claim,
+  type Coordination,
+  type Lease,
+  type Lock,
+  readCoordination,
+  release,
+  revoke,
+} from "../coordination";
 import * as format from "../format";
 import { address } from "../route";
 import { readTenure } from "../tenure";
-import type { Sessions } from "../zookeeper";
-import { Careful } from "./edit";
-import { useLoaded } from "./loading";
+import * as zookeeper from "../zookeeper";
+import { ActionButton } from "./action";
+import { LoadStatus, useLoaded } from "./loading";
 import { PageHeader, Section, useShort } from "./parts";
 
 const SHOWN = 10;
 
+/** Further clients in a queue are only counted. */
+const WAITERS_SHOWN = 100;
+
 /** Only this many locks show since when they are held, because each takes a request. */
 const TIMES_MAX = 50;
 
-const NOT_READ = "Waiting for the member's response.";
-
-/** Revokes a lease, which deletes its keys and releases its locks. */
-const revoke = (id: string) =>
-  post("v3/lease/revoke", { ID: BigInt(`0x${id}`).toString() }).catch(() => undefined);
+function KeyLink({ name }: { name: Bytes }) {
+  return <a href={address("key", name)}>{abbreviated(name)}</a>;
+}
 
 function Claimant({ claim }: { claim: Claim }) {
   return (
     <>
       <a href={address("key", claim.key)}>
-        {claim.value === "" ? `lease ${claim.leaseId}` : readable(claim.value)}
+        {claim.value === "" ? `lease ${claim.leaseId}` : abbreviated(claim.value)}
       </a>
       {claim.value !== "" && <span class="faint"> lease {claim.leaseId}</span>}
     </>
@@ -35,14 +44,16 @@ function Claimant({ claim }: { claim: Claim }) {
 }
 
 function Since({ lock, holder }: { lock: Lock; holder: Claim }) {
-  const { value } = useLoaded(
+  const { value, error } = useLoaded(
     () => readTenure(lock.name, holder.createRevision),
     [holder.key, holder.createRevision],
   );
   if (value === undefined) {
-    return null;
+    return error === undefined ? null : <p class="faint">since an unknown time: {messageOf(error)}</p>;
   }
-  const text = value.isExact ? "since" : "since before the last compaction; joined the queue at";
+  const text = value.isExact
+    ? "first in the queue since"
+    : "since before the last compaction; joined the queue at";
   return (
     <p class="faint">
       {text} {format.time(value.timeMs)}
@@ -50,38 +61,70 @@ function Since({ lock, holder }: { lock: Lock; holder: Claim }) {
   );
 }
 
+function releaseTask(lock: Lock, holder: Claim): Task {
+  const name = abbreviated(lock.name);
+  const lease = `lease ${holder.leaseId}`;
+  const owner = holder.value === "" ? lease : `${abbreviated(holder.value)} (${lease})`;
+  return {
+    name: `Release ${name}`,
+    question: {
+      title: `Release ${name}, which is held by ${owner}?`,
+      details: "This revokes that lease and deletes its keys. The holder may go on as if it had the lock.",
+      verb: "Release",
+    },
+    work: () => release(holder).then(() => `Revoked ${lease}, which held ${name}.`),
+  };
+}
+
+/** Who holds `lock`, or why its `first` client does not. */
+function Standing({ lock, first }: { lock: Lock; first: Claim }) {
+  const claimant = <Claimant claim={first} />;
+  switch (lock.state) {
+    case "held":
+      return <p>held by {claimant}</p>;
+    case "handover":
+      return <p>handover: {claimant} is next, and waits for the previous holder to stop</p>;
+    case "blocked":
+      return (
+        <p>
+          <strong>blocked</strong> by the key <KeyLink name={lock.blockedBy ?? lock.name} />, which belongs to
+          no candidate. Nobody holds the lock until that key is deleted.
+        </p>
+      );
+    case "unknown":
+      return <p>The holder is unknown, because you see only a part of this queue.</p>;
+  }
+}
+
 function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
-  const [holder, ...waiting] = lock.queue;
+  const [first] = lock.queue;
+  const holder = lock.state === "held" ? first : undefined;
+  const waiting = lock.queue.slice(holder || lock.state === "handover" ? 1 : 0);
   return (
     <li>
-      <h3 class="path">{readable(lock.name)}</h3>
-      {holder && (
-        <p>
-          held by <Claimant claim={holder} />
-        </p>
-      )}
+      <h3 class="path">{abbreviated(lock.name) || '""'}</h3>
+      {first && <Standing lock={lock} first={first} />}
       {holder && hasTime && <Since lock={lock} holder={holder} />}
       {waiting.length === 0 ? (
         <p class="faint">no waiters</p>
       ) : (
         <details open={waiting.length <= 3}>
-          <summary>{format.count(waiting.length)} waiting</summary>
+          <summary>
+            {format.count(waiting.length)} {lock.state === "unknown" ? "in the queue" : "waiting"}
+          </summary>
           <ol>
-            {waiting.slice(0, 100).map((claim) => (
+            {waiting.slice(0, WAITERS_SHOWN).map((claim) => (
               <li key={claim.key}>
                 <Claimant claim={claim} />
               </li>
             ))}
           </ol>
+          {waiting.length > WAITERS_SHOWN && (
+            <p class="faint">and {format.count(waiting.length - WAITERS_SHOWN)} more</p>
+          )}
         </details>
       )}
-      {isEditing.value && holder && (
-        <Careful
-          text="Release"
-          question="This revokes the holder's lease and deletes its keys. The holder may go on as if it had the lock."
-          act={() => revoke(holder.leaseId)}
-        />
-      )}
+      {isEditing.value && holder && <ActionButton text="Release" task={() => releaseTask(lock, holder)} />}
     </li>
   );
 }
@@ -89,16 +132,11 @@ function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
 /** A user without a permission for all keys cannot know whether there are other locks and leases. */
 const qualifier = (): string => (user.value && user.value !== "root" ? " that you may read" : "");
 
-function LocksView() {
-  const { locks = [], isComplete = true } = coordination.value ?? {};
+function LocksView({ locks, isComplete }: Coordination) {
   const { shown, button } = useShort(locks, SHOWN);
   return (
     <Section id="locks" title="Locks and elections" command="quoratectl locks">
-      {locks.length === 0 && (
-        <p class="faint">
-          {coordination.value ? `There are no locks or elections${qualifier()}.` : NOT_READ}
-        </p>
-      )}
+      {locks.length === 0 && <p class="faint">There are no locks or elections{qualifier()}.</p>}
       <ul class="locks">
         {shown.map((lock, index) => (
           <LockRow key={lock.name} lock={lock} hasTime={index < TIMES_MAX} />
@@ -110,19 +148,32 @@ function LocksView() {
   );
 }
 
+function revokeTask(lease: Lease): Task {
+  const keys = format.plural(lease.keyCount, "key");
+  const others = lease.keyCount - lease.keys.length;
+  const names =
+    lease.keys.map(abbreviated).join(", ") + (others > 0 ? ` and ${format.count(others)} more` : "");
+  return {
+    name: `Revoke lease ${lease.id}`,
+    question: {
+      title: `Revoke lease ${lease.id}${lease.keyCount === 0 ? "" : ` and delete its ${keys}`}?`,
+      details: names && <p class="path">{names}</p>,
+      verb: "Revoke",
+    },
+    work: () => revoke(lease).then(() => `Revoked lease ${lease.id}.`),
+  };
+}
+
 function LeaseRow({ lease }: { lease: Lease }) {
-  const left = Math.max(0, lease.endsAt - performance.now()) / 1000;
+  const left = lease.remainingSeconds;
   const part = Math.min(1, left / lease.ttlSeconds);
   const others = lease.keyCount - lease.keys.length;
-  const withKeys = lease.keyCount === 0 ? "" : ` and delete its ${format.plural(lease.keyCount, "key")}`;
   return (
     <li>
       <span class="path">
         {lease.keys.length === 0 && <span class="faint">no keys</span>}
         {lease.keys.map((key) => (
-          <a key={key} href={address("key", key)}>
-            {readable(key)}
-          </a>
+          <KeyLink key={key} name={key} />
         ))}
         {others > 0 && <span class="faint">and {format.count(others)} more</span>}
       </span>
@@ -133,24 +184,23 @@ function LeaseRow({ lease }: { lease: Lease }) {
       <span class="bar" aria-hidden="true">
         <span style={{ width: `${100 * part}%` }} />
       </span>
-      {isEditing.value && (
-        <Careful text="Revoke" question={`Revoke the lease${withKeys}?`} act={() => revoke(lease.id)} />
-      )}
+      {isEditing.value && <ActionButton text="Revoke" task={() => revokeTask(lease)} />}
     </li>
   );
 }
 
-function LeasesView() {
-  const { leases = [], leaseCount = 0, isComplete = true } = coordination.value ?? {};
+/** Ends a sentence about `count` things, of which only the first `listed` may be on the page. */
+const ofWhich = (count: number, listed: number): string =>
+  count > listed ? `, of which the first ${format.count(listed)} by ID are listed` : "";
+
+function LeasesView({ leases, leaseCount, isComplete }: Coordination) {
   const { shown, button } = useShort(leases, SHOWN);
   return (
     <Section id="leases" title="Leases" command="quoratectl lease list">
       <p class="faint">
-        {!coordination.value
-          ? NOT_READ
-          : leaseCount === 0
-            ? `There are no leases${qualifier()}.`
-            : `${isComplete ? "" : "At least "}${format.plural(leaseCount, "lease")}${qualifier()}, the next to expire first`}
+        {leaseCount === 0
+          ? `There are no leases${qualifier()}.`
+          : `${isComplete ? "" : "At least "}${format.plural(leaseCount, "lease")}${qualifier()}${ofWhich(leaseCount, leases.length)}`}
       </p>
       <ul class="leases">
         {shown.map((lease) => (
@@ -162,13 +212,13 @@ function LeasesView() {
   );
 }
 
-function SessionList({ count, sessions }: Sessions) {
+function SessionList({ count, sessions }: zookeeper.Sessions) {
   const { shown, button } = useShort(sessions, SHOWN);
   return (
     <>
       <p class="faint">
         {format.plural(count, "session")}
-        {count > sessions.length && `, of which the first ${format.count(sessions.length)} are listed`}
+        {ofWhich(count, sessions.length)}
       </p>
       <ul class="leases">
         {shown.map(({ id, timeout_ms, ephemerals }) => (
@@ -184,23 +234,30 @@ function SessionList({ count, sessions }: Sessions) {
   );
 }
 
+function SessionsView() {
+  const loaded = useLoaded(zookeeper.sessions, [], { everyMs: POLL_MS });
+  return (
+    <Section id="sessions" title="ZooKeeper sessions">
+      {isRefusal(loaded.error) ? (
+        <p class="faint">{format.sentence(messageOf(loaded.error))}</p>
+      ) : (
+        <LoadStatus of={loaded} />
+      )}
+      {loaded.value && <SessionList {...loaded.value} />}
+    </Section>
+  );
+}
+
 export function CoordinationPage() {
-  const sessions = coordination.value?.sessions;
-  useEffect(watchCoordination, []);
+  const loaded = useLoaded(readCoordination, [], { everyMs: POLL_MS });
+  const member = ownMember.value;
   return (
     <>
       <PageHeader title="Locks and leases" />
-      <LocksView />
-      <LeasesView />
-      {sessions && (
-        <Section id="sessions" title="ZooKeeper sessions">
-          {typeof sessions === "string" ? (
-            <p class="faint">{format.sentence(sessions)}</p>
-          ) : (
-            <SessionList {...sessions} />
-          )}
-        </Section>
-      )}
+      <LoadStatus of={loaded} />
+      {loaded.value && <LocksView {...loaded.value} />}
+      {loaded.value && <LeasesView {...loaded.value} />}
+      {member && figure(member, "quorate_zookeeper_sessions") !== undefined && <SessionsView />}
     </>
   );
 }

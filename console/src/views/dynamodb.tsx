@@ -7,21 +7,38 @@ import * as dynamodb from "../dynamodb";
 import * as format from "../format";
 import { sliced } from "../pager";
 import { replaceAddress, restText, textAddress } from "../route";
-import { useLoaded, usePager } from "./loading";
-import { Command, Facts, Problem } from "./parts";
+import { matcher } from "../search";
+import { LoadStatus, useLoaded, usePager } from "./loading";
+import { Command, Facts } from "./parts";
 import { Choice, type Column, PagedTable, SearchForm } from "./table";
+import { Text } from "./text";
 import { Value } from "./value";
 
 /** The number of attributes that get a column. An opened item shows all of its attributes. */
 const COLUMNS_MAX = 12;
-/** The number of attributes that a search looks at. The API limits the length of an expression. */
-const SEARCHED_MAX = 40;
 const CELL_LENGTH_MAX = 200;
 
-function cellText(attribute: dynamodb.Attribute | undefined): string {
-  const text =
-    typeof attribute?.S === "string" ? attribute.S : attribute ? dynamodb.plainJson(attribute) : "";
-  return readableText(text.slice(0, CELL_LENGTH_MAX));
+/** The types that plain JSON cannot tell from others. */
+const TYPE_NAMES: Record<string, string> = { B: "base64", BS: "set, base64", NS: "set", SS: "set" };
+
+/** Matches a string that would be mistaken for a value of another type. */
+const LIKE_JSON = /^(-?(0|[1-9]\d*)(\.\d+)?|true|false|null|["[{].*)$/s;
+
+/** `isKey` says that all items have the same type here, so that strings and bytes need no quotes. */
+function Cell({ attribute, isKey }: { attribute: dynamodb.Attribute | undefined; isKey: boolean }) {
+  if (attribute === undefined) {
+    return null;
+  }
+  const [type = "", value] = Object.entries(attribute)[0] ?? [];
+  const isBare = isKey || (type === "S" && !LIKE_JSON.test(String(value)));
+  const text = isBare ? String(value) : dynamodb.plainJson(attribute);
+  return (
+    <>
+      <Text text={text.slice(0, CELL_LENGTH_MAX).replace(/[\ud800-\udbff]$/, "")} />
+      {text.length > CELL_LENGTH_MAX && <span class="faint">…</span>}
+      {!isKey && TYPE_NAMES[type] && <span class="faint"> {TYPE_NAMES[type]}</span>}
+    </>
+  );
 }
 
 function ItemView({ item, close }: { item: dynamodb.Item; close: () => void }) {
@@ -51,19 +68,10 @@ function Items({ table }: { table: dynamodb.Table }) {
   const [opened, setOpened] = useState<dynamodb.Item | undefined>(undefined);
   const pager = usePager(dynamodb.items(table, search), [search]);
   const names = dynamodb.attributeNames(table, pager.page.value.rows);
-  // A search covers every attribute that any page has shown.
-  const seen = useRef(new Set<string>()).current;
-  for (const name of names) {
-    seen.add(name);
-  }
-  const find = (text: string) =>
-    setSearch(
-      kind === "contains"
-        ? { kind, text, attributes: [...seen].slice(0, SEARCHED_MAX) }
-        : { kind: "partition", text },
-    );
+  const find = (text: string) => setSearch({ kind: kind as dynamodb.Search["kind"], text });
   const columns = names.slice(0, COLUMNS_MAX).map((name, at): Column<dynamodb.Item> => {
-    const text = (item: dynamodb.Item) => cellText(dynamodb.attributeOf(item, name));
+    const isKey = dynamodb.keyNames(table).includes(name);
+    const text = (item: dynamodb.Item) => <Cell attribute={dynamodb.attributeOf(item, name)} isKey={isKey} />;
     const open = (item: dynamodb.Item) => (
       <button type="button" class="link" onClick={() => setOpened(item)}>
         {text(item)}
@@ -81,8 +89,10 @@ function Items({ table }: { table: dynamodb.Table }) {
       <SearchForm label="Search items" search={find}>
         <Choice label="Kind of search" value={kind} options={kinds} choose={setKind} />
       </SearchForm>
-      {search.kind === "contains" && search.text && (
-        <p class="note">Case-sensitive, in the attributes {readableText(search.attributes.join(", "))}.</p>
+      {names.length > COLUMNS_MAX && (
+        <p class="note">
+          The table shows {COLUMNS_MAX} of {names.length} attributes. Open an item to see all.
+        </p>
       )}
       <PagedTable label="Items" {...{ pager, columns, empty, total }} />
       {opened && <ItemView item={opened} close={() => setOpened(undefined)} />}
@@ -95,7 +105,7 @@ function tableFacts(table: dynamodb.Table, expiry: string | undefined): [string,
     .keyNames(table)
     .map((name, at): [string, string] => [
       at === 0 ? "Partition key" : "Sort key",
-      `${name} (${dynamodb.keyType(table, name)})`,
+      `${readableText(name)} (${dynamodb.keyType(table, name)})`,
     ]);
   const indexes = [...(table.GlobalSecondaryIndexes ?? []), ...(table.LocalSecondaryIndexes ?? [])];
   return [
@@ -104,25 +114,25 @@ function tableFacts(table: dynamodb.Table, expiry: string | undefined): [string,
     ["Size", format.bytes(table.TableSizeBytes)],
     ["Indexes", indexes.map((index) => index.IndexName).join(", ") || "none"],
     ["Stream", table.StreamSpecification?.StreamViewType ?? "off"],
-    ["TTL attribute", expiry ?? "none"],
+    ["TTL attribute", expiry === undefined ? "none" : readableText(expiry)],
   ];
 }
 
 function TableView({ name }: { name: string }) {
-  const { value, error } = useLoaded(
-    () => Promise.all([dynamodb.describe(name), dynamodb.expiryAttribute(name)]),
-    [],
-  );
+  const loaded = useLoaded(() => Promise.all([dynamodb.describe(name), dynamodb.expiryAttribute(name)]), []);
+  const { value } = loaded;
   return (
     <article aria-label={`Table ${name}`}>
       <h2 class="path">{readableText(name)}</h2>
-      <Problem error={error} />
+      <LoadStatus of={loaded} />
       {value && (
         <>
           <Facts facts={tableFacts(...value)} />
           <Items table={value[0]} />
           <p class="same">
-            <Command text={`quoratectl dynamodb scan ${value[0].TableName}`} />
+            <Command
+              text={`quoratectl dynamodb scan ${name.startsWith("-") ? "-- " : ""}${value[0].TableName}`}
+            />
           </p>
         </>
       )}
@@ -134,7 +144,7 @@ function TableView({ name }: { name: string }) {
 function Tables({ prefixes, names }: { prefixes: Bytes[]; names: Bytes[] }) {
   const [search, setSearch] = useState("");
   const mayList = prefixes[0] === "";
-  const granted = async () => names.filter((name) => name.toLowerCase().includes(search.toLowerCase()));
+  const granted = async () => names.filter(matcher(search));
   const source = mayList ? dynamodb.tableNames(search) : sliced(granted, async (name) => readable(name));
   const pager = usePager(source as (cursor: unknown) => ReturnType<typeof source>, [
     search,
@@ -179,6 +189,7 @@ export function DynamoDbPage() {
   return (
     <div class="panes narrow">
       <div class="panel">
+        <LoadStatus of={grants} />
         {grants.value && <Tables {...namesBelow(grants.value, "dynamodb/" as Bytes)} />}
       </div>
       <div class="panel">

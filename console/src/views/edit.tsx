@@ -19,7 +19,7 @@ import type { Question } from "../question";
 import { address } from "../route";
 import { brokenJson } from "../values";
 import { Outdated, write } from "../writes";
-import { ActionButton, ActionStatus, useAction, useDraft } from "./action";
+import { ActionStatus, useAction, useDraft } from "./action";
 import { Command } from "./parts";
 import { RolloutLinks } from "./rollout";
 import { Difference, Value } from "./value";
@@ -285,19 +285,5 @@ export function NewKey({ created }: { created: (key: Bytes) => void }) {
         <Result action={action} name={sent.value} />
       </form>
     </details>
-  );
-}
-
-/** A button that asks for confirmation before it acts. */
-export function Careful({ text, question, act }: { text: string; question: string; act: () => unknown }) {
-  const work = async () => {
-    await act();
-    return "";
-  };
-  return (
-    <ActionButton
-      text={text}
-      task={() => ({ name: text, question: { title: question, verb: text }, work })}
-    />
   );
 }

@@ -1,9 +1,11 @@
 /** The login form, which is shown if authentication is enabled. */
-import { useSignal } from "@preact/signals";
+import { useComputed, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { get, messageOf, needsLogin, post, sessions } from "../api";
-import { overview, POLL_MS, poll } from "../cluster";
+import { get, needsLogin, post, sessions } from "../api";
+import { POLL_MS, poll } from "../cluster";
 import { type LoginStatus, outageOf } from "../health";
+import { isLogoutIncomplete, logOut, logout } from "../session";
+import { ActionStatus, useAction } from "./action";
 
 /** The status of the cluster, which needs no login. It is undefined while the member does not respond. */
 function useStatus(): LoginStatus | undefined {
@@ -19,22 +21,29 @@ function useStatus(): LoginStatus | undefined {
   return status.value;
 }
 
+async function logIn(fields: FormData): Promise<string> {
+  await post("login", { name: fields.get("name"), password: fields.get("password") });
+  sessions.value += 1;
+  logout.dismiss();
+  // Learn who the user is before any view is shown.
+  await poll();
+  if (needsLogin.peek()) {
+    throw new Error(
+      "The password was accepted, but the next request failed. Does the browser accept cookies?",
+    );
+  }
+  return "";
+}
+
 export function LoginView() {
-  const message = useSignal("");
+  const action = useAction();
+  const message = useComputed(() => (action.isBusy ? "" : action.outcome.value.text));
   const status = useStatus();
   const outage = status && outageOf(status);
-  const submit = async (event: SubmitEvent) => {
+  const submit = (event: SubmitEvent) => {
     event.preventDefault();
     const fields = new FormData(event.target as HTMLFormElement);
-    message.value = "";
-    try {
-      await post("login", { name: fields.get("name"), password: fields.get("password") });
-      sessions.value += 1;
-      // Learn who the user is before any view is shown.
-      await poll();
-    } catch (error) {
-      message.value = messageOf(error);
-    }
+    action.run({ name: "Log in", isHarmless: true, work: () => logIn(fields) });
   };
   return (
     <form class="login panel" onSubmit={submit}>
@@ -46,6 +55,12 @@ export function LoginView() {
       <p role="alert" class="error">
         {outage ?? message.value}
       </p>
+      <ActionStatus of={action.isBusy ? action : logout} />
+      {isLogoutIncomplete() && (
+        <button type="button" onClick={logOut}>
+          Finish the logout
+        </button>
+      )}
       <label>
         User name
         <input name="name" required autocomplete="username" autocapitalize="none" spellcheck={false} />
@@ -59,17 +74,4 @@ export function LoginView() {
       </button>
     </form>
   );
-}
-
-/** Ends the session. The member removes the cookie even if it cannot end the token. */
-export async function logOut(): Promise<void> {
-  try {
-    await post("logout", {});
-  } catch (error) {
-    alert(`The session may stay valid until it expires: ${messageOf(error)}`);
-  }
-  sessions.value += 1;
-  // Clear the data, because the next user may have other permissions.
-  overview.value = undefined;
-  needsLogin.value = true;
 }

@@ -2,7 +2,8 @@
 import { APIS, type Api, serversOf } from "../apis";
 import { figure, isEditing, overview, user } from "../cluster";
 import { compact } from "../format";
-import { logOut } from "./login";
+import { logOut, logout } from "../session";
+import { ActionStatus } from "./action";
 
 /** The paths of the icons, in a box of 16 by 16. */
 const ICONS: Record<string, string> = {
@@ -61,10 +62,11 @@ export function Navigation({ current }: { current: string }) {
           Editing
         </label>
         {user.value && (
-          <button type="button" class="quiet" onClick={logOut}>
+          <button type="button" class="quiet" disabled={logout.isBusy} onClick={logOut}>
             Log out {user.value}
           </button>
         )}
+        {logout.outcome.value.state !== "done" && <ActionStatus of={logout} />}
       </div>
     </header>
   );

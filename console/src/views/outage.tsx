@@ -1,19 +1,21 @@
 /** The banner of a page whose member does not respond, and links to the consoles of the other members. */
+
 import { messageOf } from "../api";
 import { failures, type Member, overview, ownMember, polls } from "../cluster";
 import { hasConsole } from "../failover";
 import { sentence, timeOfDay } from "../format";
 import { nameOf } from "../health";
+import { addressAt } from "../session";
 import { useLoaded } from "./loading";
 
 /** A link to the same view on `member`, unless that turns out to have no console. */
 export function ConsoleLink({ member, text = nameOf(member) }: { member: Member; text?: string }) {
   const [url] = member.client_urls;
   const { value: isThere } = useLoaded(async () => url !== undefined && hasConsole(url), [url]);
-  return isThere === false ? (
+  return url === undefined || isThere === false ? (
     <span class="other faint">{text} (no console)</span>
   ) : (
-    <a class="other" href={`${url}/console/${location.hash}`}>
+    <a class="other" href={addressAt(url)}>
       {text}
     </a>
   );

@@ -2,7 +2,6 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { messageOf } from "../api";
 import { count } from "../format";
 
 /** A longer command, which has a very long name in it, is not shown. */
@@ -81,14 +80,6 @@ export function Facts({ facts, class: layout = "" }: { facts: [string, string][]
         </div>
       ))}
     </dl>
-  );
-}
-
-export function Problem({ error }: { error: unknown }) {
-  return error === undefined ? null : (
-    <p class="problem" role="alert">
-      {messageOf(error)}
-    </p>
   );
 }
 

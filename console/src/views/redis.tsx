@@ -185,13 +185,14 @@ function KeyView({ database, name }: KeyProps) {
 interface ListProps {
   database: number;
   prefixes: Bytes[];
+  names: Bytes[];
   search: string;
   type: string;
   selected: Bytes | undefined;
 }
 
-function KeyList({ database, prefixes, search, type, selected }: ListProps) {
-  const pager = usePager(redis.keys(database, prefixes, search, type), [
+function KeyList({ database, prefixes, names, search, type, selected }: ListProps) {
+  const pager = usePager(redis.keys(database, { prefixes, names }, search, type), [
     database,
     prefixes.join(),
     search,
@@ -259,7 +260,7 @@ export function RedisPage() {
           </p>
         )}
         <LoadStatus of={grants} />
-        {grants.value && <KeyList {...{ database, prefixes, search, type, selected }} />}
+        {grants.value && <KeyList {...{ database, prefixes, names, search, type, selected }} />}
       </div>
       <Detail of={selected} hint="Choose a key to see its value.">
         {selected !== undefined && <KeyView key={rest.value} database={database} name={selected} />}

@@ -6,8 +6,8 @@ import { abbreviated, fromText, readableText, shellWord } from "../bytes";
 import * as format from "../format";
 import { restText, textAddress } from "../route";
 import * as zookeeper from "../zookeeper";
-import { useLoaded, usePager } from "./loading";
-import { Command, Detail, Facts, Problem } from "./parts";
+import { LoadStatus, useLoaded, usePager } from "./loading";
+import { Command, Detail, Facts } from "./parts";
 import { type Column, PagedTable, SearchForm } from "./table";
 import { Value } from "./value";
 
@@ -41,7 +41,7 @@ function Children({ path, search, selected }: { path: string; search: string; se
   const pager = usePager<zookeeper.Entry, string>(source, [path, search, zookeeper.login.value]);
   const name = (entry: zookeeper.Entry) => (
     <a href={znodeAddress(entry.path)} class={entry.stat?.num_children ? "parent" : undefined}>
-      {shown(entry.path.slice(path === "/" ? 1 : path.length + 1))}
+      {shown(search.includes("/") ? entry.path : entry.path.slice(path === "/" ? 1 : path.length + 1))}
     </a>
   );
   const pill = ({ stat }: zookeeper.Entry) =>
@@ -138,12 +138,14 @@ function Identities({ identities }: { identities: string[] | undefined }) {
   return (
     <details class="identities" open={identities === undefined}>
       <summary>
-        {identities ? `Reading as ${identities.join(", ")}` : "Read with ZooKeeper credentials"}
+        {identities
+          ? `Reading as ${identities.map(readableText).join(", ")}`
+          : "Read with ZooKeeper credentials"}
       </summary>
       <p class="faint">ACLs apply even to root. Use a digest or SASL user, or super.</p>
       {zookeeper.login.value ? (
         <button type="button" onClick={() => (zookeeper.login.value = undefined)}>
-          Forget the credentials of {zookeeper.login.value.user}
+          Forget the credentials of {readableText(zookeeper.login.value.user)}
         </button>
       ) : (
         <form class="search" onSubmit={submit}>
@@ -164,27 +166,31 @@ function Identities({ identities }: { identities: string[] | undefined }) {
 
 export function ZooKeeperPage() {
   const path = `/${restText.value.replace(/^\/+|\/+$/g, "")}`;
-  const { value, error } = useLoaded(() => zookeeper.znode(path), [path, zookeeper.login.value]);
+  const loaded = useLoaded(() => zookeeper.znode(path), [path, zookeeper.login.value]);
+  const { value, error } = loaded;
   const [search, setSearch] = useState("");
   // The znode whose children are listed. A znode without children is shown among its siblings.
   const [listed, setListed] = useState<string | undefined>(undefined);
   useEffect(() => {
-    const isResult = search !== "" && listed !== undefined && path.startsWith(listed);
+    const isResult =
+      search !== "" && listed !== undefined && (search.startsWith("/") || path.startsWith(listed));
     if ((value || error) && !isResult) {
       setListed(value?.data && value.stat.num_children > 0 ? path : parentOf(path));
     }
   }, [value, error, search]);
+  // An absolute path is found wherever it is.
+  const root = search.startsWith("/") && !search.startsWith(`${listed}/`) ? "/" : listed;
   return (
     <div class="panes even">
       <div class="panel">
         <SearchForm label="Search this subtree" search={setSearch} />
-        <Ancestors path={listed ?? "/"} />
-        {listed !== undefined && <Children path={listed} search={search} selected={path} />}
+        <Ancestors path={root ?? "/"} />
+        {root !== undefined && <Children path={root} search={search} selected={path} />}
       </div>
       <Detail of={value && path !== listed ? path : undefined}>
         <article aria-label={`Znode ${shown(path)}`}>
           <h2 class="path">{shown(path)}</h2>
-          <Problem error={error} />
+          <LoadStatus of={loaded} />
           {value && <ZnodeView path={path} znode={value} />}
           {(value || error) !== undefined && <Identities identities={value?.identities} />}
         </article>

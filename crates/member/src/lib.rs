@@ -73,7 +73,7 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use key_history::KeyHistory;
 pub use leases::Leases;
-pub use leases::coordination::{Contender, Coordination, LeaseOverview};
+pub use leases::coordination::{Contender, Coordination, LeaseOverview, Lock};
 pub use leases::lessor::{KeepAlive, LeaseCounts};
 pub use maintenance::Maintenance;
 pub use options::{AutoCompaction, MemberOptions};

@@ -252,6 +252,7 @@ async function users(browser) {
   await page.getByRole("button", { name: "Log out app" }).click();
   await logIn(page, "root");
   await row(page, "/").waitFor();
+  await page.getByLabel("Editing").check();
   await review();
   await button(page, "Roll back 1 key").click();
   await page.getByRole("definition").getByText("by root").waitFor();
@@ -284,7 +285,7 @@ async function lostMajority(page, killed) {
   await goTo(page, "Locks and leases");
   await page.getByText("1 waiting").waitFor();
   await page.getByText("quoratectl locks").waitFor();
-  await page.getByText("2 leases, the next to expire first").waitFor();
+  await page.getByText("2 leases", { exact: true }).waitFor();
   await goTo(page, "Redis");
   await page.getByText("1–100 of 100,005").waitFor();
   await goTo(page, "Overview");

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the web console of three members in a headless Chromium; see browser.js. Before that, origins.js tests what
-# pages of other origins can do, and mishaps.js what the console does when things go wrong.
+# pages of other origins can do, mishaps.js what the console does when things go wrong, and answers.js locks, searches
+# and logouts.
 #
 #   tests/interop/console/test.sh DIR      DIR has the programs quorate and quoratectl
 #
@@ -64,6 +65,11 @@ redis=yes start_members "$programs/quorate" "$scratch/mishaps" 3
 member_flags=()
 QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
     UNUSED_URL=http://127.0.0.1:$(free_ports 1) node "$cache/mishaps.js"
+stop_members
+
+redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch/answers" 3 --bcrypt-cost=4
+QUORATECTL=$programs/quoratectl ENDPOINTS=$endpoints MEMBER_PIDS=${member_pids[*]} REDIS_URLS=${redis_urls[*]} \
+    ZOOKEEPER_ADDRESSES=${zookeeper_addresses[*]} DYNAMODB_URLS=${dynamodb_urls[*]} node "$cache/answers.js"
 stop_members
 
 redis=yes zookeeper=yes dynamodb=yes start_members "$programs/quorate" "$scratch" 3 --bcrypt-cost=4

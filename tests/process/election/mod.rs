@@ -2,6 +2,7 @@
 //!
 //! - [`program`]: the life of the program of `quoratectl lock` and `elect`
 //! - [`succession`]: when a successor may start
+//! - [`standing`]: whom the console and `locks` name as the holder
 //! - [`flags`]: limited waits, health checks, stop signals and stop timeouts
 //! - [`recovery`]: restores, a full quota, and keys that block a queue
 //! - [`random_faults`]: five candidates under a random series of faults
@@ -14,4 +15,5 @@ mod library;
 mod program;
 mod random_faults;
 mod recovery;
+mod standing;
 mod succession;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use support::client::{http_get, http_post, http_request};
 use support::cluster::Cluster;
 use support::server::{Server, program_under_test};
+use support::wait::until_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -151,7 +152,7 @@ async fn locks_are_found_by_the_leases_of_their_keys() {
 }
 
 /// Enables authentication. The password of `root` and `ann` is `secret`; `ann` may read keys that begin with `jobs/`.
-pub(super) async fn enable_auth(at: &str) {
+pub(crate) async fn enable_auth(at: &str) {
     for (path, body) in [
         ("user/add", r#"{"name":"root","password":"secret"}"#),
         ("role/add", r#"{"name":"root"}"#),
@@ -167,7 +168,7 @@ pub(super) async fn enable_auth(at: &str) {
 }
 
 /// Logs in, and returns the header line with the session's cookie.
-pub(super) async fn log_in(at: &str, name: &str) -> String {
+pub(crate) async fn log_in(at: &str, name: &str) -> String {
     let login = json!({ "name": name, "password": "secret" }).to_string();
     let (status, head, _) = post(at, "/console/api/login", "", &login).await;
     let cookie = field(&head, "set-cookie");
@@ -246,4 +247,67 @@ async fn users_see_leases_of_keys_that_they_may_read() {
         assert_eq!(found["lease_count"], expected, "{name}: {found}");
         assert_eq!(found["locks"][0]["name"], "am9icw==", "{name}: {found}");
     }
+}
+
+#[tokio::test]
+async fn leases_are_listed_in_an_order_that_renewals_do_not_change() {
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    for (id, ttl) in [(3, 100), (1, 300), (2, 200)] {
+        let grant = json!({ "ID": id, "TTL": ttl }).to_string();
+        assert_eq!(http_post(at, "/v3/lease/grant", &grant).await.0, 200);
+    }
+    let found: Value = serde_json::from_str(&http_get(at, "/console/api/leases").await).unwrap();
+    let ids = found["leases"].as_array().unwrap().iter().map(|lease| &lease["id"]);
+    assert_eq!(Vec::from_iter(ids), ["1", "2", "3"]);
+}
+
+/// The session of the header line `cookie`; `None` if it is refused.
+async fn session(at: &str, cookie: &str) -> Option<Value> {
+    let (head, body) = http_request(at, "GET", "/console/api/session", cookie).await;
+    (!head.starts_with("HTTP/1.1 401")).then(|| serde_json::from_str(&body).unwrap())
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn handle_ends_its_session_on_every_member_and_permits_nothing() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "a secret").unwrap();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
+    for kind in ["--auth-token=simple", &jwt] {
+        let cluster = Cluster::start_with(&program_under_test(), 3, &["--bcrypt-cost=4", kind]);
+        let at = cluster.endpoints();
+        enable_auth(&at[0]).await;
+        let ended = log_in(&at[0], "ann").await;
+        // Tokens differ by their log index.
+        let root = log_in(&at[0], "root").await;
+        assert_eq!(post(&at[0], "/console/api/v3/kv/put", &root, RANGE).await.0, 200);
+        let other = log_in(&at[0], "ann").await;
+        let found = session(&at[0], &ended).await.unwrap();
+        let handle = found["handle"].as_str().unwrap();
+        assert_eq!(session(&at[0], &format!("authorization: {handle}\r\n")).await, None);
+        let handles = json!({ "handles": ["invalid", handle] }).to_string();
+        for _ in 0..2 {
+            assert_eq!(post(&at[1], "/console/api/end-sessions", "", &handles).await.0, 200);
+        }
+        for at in &at {
+            until_true("the session has ended", async || session(at, &ended).await.is_none()).await;
+            assert!(session(at, &other).await.is_some(), "{kind}");
+        }
+    }
+}
+
+/// Regression: without a majority, the page could not read the user's roles, and said "permission denied".
+#[tokio::test]
+#[ignore = "slow"]
+async fn own_permissions_need_no_majority() {
+    let mut cluster = Cluster::start_with(&program_under_test(), 3, &["--bcrypt-cost=4"]);
+    let at = cluster.endpoints()[0].clone();
+    enable_auth(&at).await;
+    let cookie = log_in(&at, "ann").await;
+    for member in &mut cluster.members[1..] {
+        member.kill().await;
+    }
+    let expected = json!([{ "permType": "READ", "key": "am9icy8=", "range_end": "am9iczA=" }]);
+    assert_eq!(session(&at, &cookie).await.unwrap()["permissions"], expected);
 }

@@ -124,6 +124,22 @@ async fn users_read_only_what_their_roles_allow() {
 }
 
 #[tokio::test]
+async fn search_with_a_slash_compares_the_absolute_paths_of_znodes() {
+    let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);
+    let mut client = ZooKeeper::open(&zookeeper::address(&server).await).await;
+    for path in ["/app", "/app/config", "/app/config/db"] {
+        client.call(create(path, 0)).await.unwrap();
+    }
+    for (path, search, count) in
+        [("/", "/app/config/db", 1), ("/app", "app/config", 2), ("/app", "app", 0)]
+    {
+        let request = json!({ "path": path, "search": search });
+        let (_, page) = browse(&server, "", "zookeeper/children", &request).await;
+        assert_eq!(page["znodes"].as_array().unwrap().len(), count, "{search}");
+    }
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn search_for_znodes_resumes_and_respects_acls() {
     let server = Server::start_alone_with(&program_under_test(), &ALL_APIS);

@@ -33,6 +33,7 @@ use tonic::Code;
 
 use super::blocker::{Awaited, Blocker};
 use super::expiry::{Expiry, Loss, RETRY_PAUSE, Renewer};
+use super::handover::Handover;
 use super::lease;
 use super::queue::{Entry, Notice, Queue, Ticket};
 use super::task::Stop;
@@ -92,6 +93,7 @@ pub(super) struct Campaign {
     ttl: Duration,
     lease: Option<Lease>,
     predecessor: Predecessor,
+    handover: Option<Handover>,
     /// Whether the candidate has ever entered the queue. Once it has, the candidate retries during outages instead of
     /// failing.
     has_entered: bool,
@@ -103,7 +105,16 @@ impl Campaign {
     pub(super) fn new(queue: Queue, value: Bytes, ttl: Duration, wait: Option<Duration>) -> Self {
         let give_up_at = wait.map(|wait| uptime().saturating_add(wait));
         let predecessor = Notice::Ended.into();
-        Self { queue, value, ttl, lease: None, predecessor, has_entered: false, give_up_at }
+        Self {
+            queue,
+            value,
+            ttl,
+            lease: None,
+            predecessor,
+            handover: None,
+            has_entered: false,
+            give_up_at,
+        }
     }
 
     fn is_retried(&self, error: &Error) -> bool {
@@ -117,6 +128,21 @@ impl Campaign {
         stop: Stop,
     ) -> Result<(), Error> {
         let term = self.win(&stop).await;
+        let end_handover = async {
+            if let Some(handover) = self.handover {
+                handover.end(&self.queue.client).await;
+            }
+        };
+        join(self.hold_and_leave(term, elected, stop), end_handover).await.0
+    }
+
+    /// Holds `term`, if the campaign has led to one, and leaves the queue.
+    async fn hold_and_leave(
+        &self,
+        term: Result<Option<Term>, Error>,
+        elected: oneshot::Sender<Term>,
+        stop: Stop,
+    ) -> Result<(), Error> {
         if let Ok(Some(term)) = &term {
             // Ignore a failure to send. It means that the caller has given up, in which case `stop` has completed, too.
             elected.send(term.clone()).ok();
@@ -222,6 +248,12 @@ impl Campaign {
             if let Some(time) = self.give_up_at {
                 let held = || Error::Held { blocker: blocker.describe() };
                 patience = patience.min(time.checked_sub(uptime()).ok_or_else(held)?);
+            }
+            if ahead.is_empty() {
+                let began = uptime();
+                let client = &self.queue.client;
+                Handover::show(&mut self.handover, client, &ticket.key, patience, self.ttl).await;
+                patience = patience.saturating_sub(uptime() - began);
             }
             let events = tokio::select! {
                 biased;

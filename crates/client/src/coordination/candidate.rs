@@ -14,6 +14,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use quorate_locks::lingering_lease;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -53,12 +54,6 @@ pub struct Candidate<'a> {
 /// The prefix of all keys in a queue.
 pub fn prefix_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
-}
-
-/// The lease that a key with `lease` has after [`Guard::linger`](super::Guard::linger), and the reverse. Tools recognize
-/// a lock by the lease in its key.
-pub fn lingering_lease(lease: i64) -> i64 {
-    lease ^ (1 << 62)
 }
 
 /// A request for the oldest key in a queue.

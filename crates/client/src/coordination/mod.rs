@@ -6,6 +6,7 @@
 //! - `campaign`: the protocol that keeps a successor from starting too early
 //! - `queue`: the keys and requests of that protocol
 //! - `blocker`: the key that a candidate waits for
+//! - `handover`: shows tools that the first candidate still waits
 //! - `expiry`: the holder's deadline, and renewals
 //! - `task`: the background task
 //!
@@ -20,6 +21,7 @@ mod campaign;
 pub mod candidate;
 mod election;
 mod expiry;
+mod handover;
 pub mod keep_alive;
 pub mod lease;
 mod observer;

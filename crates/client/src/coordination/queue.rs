@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_locks::{NOTICE, lingering_lease, term_lease};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -15,7 +16,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 
-use super::candidate::{first_of, lingering_lease, prefix_of};
+use super::candidate::{first_of, prefix_of};
 use super::lease;
 use crate::client::{Client, Repeat};
 use crate::error::Error;
@@ -87,7 +88,7 @@ impl Ticket {
 impl Queue {
     pub(super) fn new(client: &Client, name: &[u8]) -> Self {
         let prefix = prefix_of(name);
-        let notice_key = [&prefix[..], b"term"].concat().into();
+        let notice_key = [&prefix[..], NOTICE].concat().into();
         Self { client: client.clone(), term_lease: term_lease(&prefix), prefix, notice_key }
     }
 
@@ -216,14 +217,6 @@ impl Queue {
     }
 }
 
-/// The ID of the term lease: the 64-bit FNV-1a hash of the prefix, made positive. All releases must compute the same
-/// ID.
-fn term_lease(prefix: &[u8]) -> i64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = prefix.iter().fold(0xcbf2_9ce4_8422_2325, step);
-    (hash.cast_signed() & i64::MAX).max(1)
-}
-
 fn created(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
@@ -260,8 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn term_lease_and_notices_keep_their_format() {
-        assert_eq!(term_lease(b"foobar"), 0x0594_4171_f739_67e8);
+    fn notices_keep_their_format() {
         let began = Notice::Began(Duration::from_secs(10));
         for (notice, value) in [(began, "began 10"), (Notice::Ended, "ended")] {
             assert_eq!(

@@ -8,9 +8,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quorate_proto::quorate::command::AuthChange;
+use quorate_proto::authpb::Permission;
 use quorate_proto::quorate::command::auth_change::Change;
 use quorate_proto::quorate::command::command::Body;
+use quorate_proto::quorate::command::{AuthChange, TokenId};
 use quorate_raft::Node;
 use quorate_state::level::V0_9;
 use quorate_state::{Access, Applied, Auth, AuthError, Caller, Credential};
@@ -111,14 +112,19 @@ impl AccessControl {
             }
             (TokenKind::Simple | TokenKind::Nothing, _) => None,
         };
-        let id = self.authenticator.id_of(token);
-        let Some(user @ Caller::User { name, .. }) = &user else { return Ok(()) };
+        let Some(user) = user else { return Ok(()) };
+        // In case the entry cannot be written, do first what this member can do alone.
+        self.authenticator.tokens.expire(token);
+        self.end_token(&client.with_caller(user), self.authenticator.id_of(token)).await
+    }
+
+    /// Ends the token `id`, which belongs to the user of `client`, on all members.
+    pub(super) async fn end_token(&self, client: &Client, id: TokenId) -> Result<(), Error> {
+        let Caller::User { name, .. } = client.caller() else { return Ok(()) };
         if self.node.has_token_ended(name, || id) {
             return Ok(());
         }
-        // In case the entry cannot be written, do first what this member can do alone.
-        self.authenticator.tokens.expire(token);
-        self.writes.propose(&client.with_caller(user.clone()), Body::Logout(id)).await?.outcome?;
+        self.writes.propose(client, Body::Logout(id)).await?.outcome?;
         // A token is checked before a read waits for the log, so a member that lags behind would still accept it.
         self.node.health.wait_followers_applied(LOGOUT_SPREAD_TIMEOUT).await;
         Ok(())
@@ -367,6 +373,14 @@ impl AccessControl {
         let state = self.reads.state().await;
         state.permits(client.caller(), access).map_err(refusal)?;
         Ok((read(state.auth()).map_err(refusal)?, state.revision()))
+    }
+
+    /// The permissions of all roles of `client`'s user. They come from this member's state, so they need no majority.
+    pub async fn own_permissions(&self, client: &Client) -> Vec<Permission> {
+        let Caller::User { name, .. } = client.caller() else { return Vec::new() };
+        let state = self.reads.state().await;
+        let roles = state.auth().roles_of(name).unwrap_or_default();
+        roles.iter().flat_map(|role| state.auth().permissions_of(role)).flatten().collect()
     }
 
     /// The status of authentication on this member.

@@ -7,6 +7,7 @@
 //! | `login` | what the APIs call |
 //! | `passwords` | hashing and checking passwords, on a thread of its own |
 //! | `tokens` | simple tokens |
+//! | `handles` | ending a token without having it |
 //! | `jwt`, `signatures` | JSON Web Tokens; their cryptography |
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use quorate_proto::quorate::command::TokenId;
 use sha2::{Digest, Sha256};
 
+mod handles;
 mod jwt;
 pub(super) mod login;
 mod passwords;

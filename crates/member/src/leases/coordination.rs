@@ -1,9 +1,9 @@
 //! Leases and locks as the console shows them, and a cache of recent results that clients share.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_locks::Standing;
 use quorate_state::Caller;
 
 /// How long a result is cached for clients with the same permissions. Every open console polls every two seconds.
@@ -12,6 +12,8 @@ const SHARED_FOR: Duration = Duration::from_secs(2);
 const SHARED_MAX: usize = 16;
 /// The oldest results are also dropped while the cache is larger than this.
 const SHARED_BYTES_MAX: usize = 4 << 20;
+/// Longer keys and names of locks are shortened to this length.
+const NAME_BYTES_MAX: usize = 256;
 
 /// A lease in the console.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +33,7 @@ pub struct LeaseOverview {
 /// A key in the queue for a lock or an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contender {
-    /// The key's create revision, which orders the queue. The oldest key holds the lock.
+    /// The key's create revision, which orders the queue.
     pub create_revision: i64,
     /// The lease of the key. When the lease expires or is revoked, the key leaves the queue.
     pub lease_id: i64,
@@ -39,19 +41,39 @@ pub struct Contender {
     pub key: Vec<u8>,
 }
 
+/// A lock or an election.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lock {
+    /// Its name, without the slash.
+    pub name: Vec<u8>,
+    /// Whether the first contender holds it.
+    pub standing: Standing,
+    /// The contenders that the client may see, oldest first. Never empty.
+    pub queue: Vec<Contender>,
+}
+
 /// Leases, and the queues of locks and elections. Such a queue consists of keys that are attached to leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coordination {
     /// The number of leases that were searched and that the client may see.
     pub lease_count: usize,
-    /// The leases that expire first, up to a limit.
+    /// The leases with the lowest ids, up to a limit. Renewals do not change that order.
     pub leases: Vec<LeaseOverview>,
-    /// Locks and elections by name; the first contender of each is the holder.
-    pub queues: BTreeMap<Vec<u8>, Vec<Contender>>,
+    /// Locks and elections, by name.
+    pub locks: Vec<Lock>,
     /// Whether all leases and their keys were searched.
     pub is_complete: bool,
-    /// The approximate memory of `queues`.
+    /// The approximate memory of `locks`.
     pub bytes: usize,
+}
+
+/// Copies `name`. A long name is truncated and gets its checksum appended, so that different names stay different.
+pub(super) fn shortened(name: &[u8]) -> Vec<u8> {
+    if name.len() <= NAME_BYTES_MAX {
+        return name.to_vec();
+    }
+    let end = format!("...{:08x}", crc32c::crc32c(name));
+    [&name[..NAME_BYTES_MAX - end.len()], end.as_bytes()].concat()
 }
 
 /// A cache of the latest search results, so that the work does not grow with the number of open consoles.
@@ -103,6 +125,14 @@ mod tests {
     use quorate_state::Credential;
 
     use super::*;
+
+    /// Regression: sixty locks with names of 1 MB took 334 MiB for one request.
+    #[test]
+    fn long_names_are_shortened_and_stay_different() {
+        let [one, other] = [b"a", b"b"].map(|end| shortened(&[&[7; 5000][..], end].concat()));
+        assert!(one != other && one.len() == NAME_BYTES_MAX);
+        assert_eq!(shortened(b"jobs"), b"jobs");
+    }
 
     /// Regression test: every open console searched all leases every two seconds.
     #[test]

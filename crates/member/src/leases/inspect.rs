@@ -1,14 +1,15 @@
-//! Leases and locks for the console: the leases that expire next, and the holders and waiters of locks.
+//! Leases and locks for the console: searches the leases, and their keys for queues.
 
 use std::sync::Arc;
 
 use quorate_state::{Access, Caller, KeyRange, Lease, State};
 use quorate_tasks::{self as tasks, clock};
 
-use super::coordination::{Contender, Coordination, LeaseOverview, SharedResult};
+use super::coordination::{Contender, Coordination, LeaseOverview, SharedResult, shortened};
+use super::queues::Queues;
 use crate::{Client, Error, Leases};
 
-/// The maximum number of listed leases. The leases that expire first are listed.
+/// The maximum number of listed leases. Further ones are only counted.
 const LEASES_LISTED_MAX: usize = 200;
 /// The maximum number of keys that are listed for a lease.
 const LEASE_KEYS_LISTED_MAX: usize = 5;
@@ -18,8 +19,8 @@ const LEASES_SEARCHED_MAX: usize = 100_000;
 const KEYS_SEARCHED_MAX: usize = 50_000;
 /// The number of leases and keys that are searched under one read lock, so that writes wait less than a millisecond.
 const SEARCHED_PER_LOCK: usize = 1000;
-/// Longer keys and names of locks are shortened to this length.
-const NAME_BYTES_MAX: usize = 256;
+/// The number of queues that are looked up under one read lock.
+const QUEUES_PER_LOCK: usize = 100;
 /// All keys.
 const ALL_KEYS: KeyRange<'static> = KeyRange::Span { start: b"\0", end: None };
 
@@ -53,7 +54,7 @@ impl Leases {
         let (mut leases, sees_all) = {
             let state = self.reads.blocking_state();
             let leases = state.leases().take(LEASES_SEARCHED_MAX + 1);
-            let leases: Vec<_> = leases.map(|lease| (lease.expires_at_ms, lease.id)).collect();
+            let leases: Vec<_> = leases.map(|lease| lease.id).collect();
             (leases, state.permits(caller, Access::Read(ALL_KEYS)).is_ok())
         };
         let is_complete = leases.len() <= LEASES_SEARCHED_MAX;
@@ -61,28 +62,38 @@ impl Leases {
         leases.sort_unstable();
         let found = Coordination { is_complete, ..Coordination::default() };
         let now_ms = self.node.clocks.now_ms();
-        let mut search = Search { caller, sees_all, now_ms, keys_left: KEYS_SEARCHED_MAX, found };
+        let queues = Queues::default();
+        let mut search =
+            Search { caller, sees_all, now_ms, keys_left: KEYS_SEARCHED_MAX, found, queues };
         let mut leases = leases.into_iter();
         while leases.len() > 0 {
             let state = self.reads.blocking_state();
             let mut searched = 0;
             while searched < SEARCHED_PER_LOCK
-                && let Some((_, id)) = leases.next()
+                && let Some(id) = leases.next()
             {
                 searched += 1 + state.lease(id).map_or(0, |lease| search.add(&state, id, lease));
             }
         }
-        let mut found = search.found;
+        let Search { mut found, mut queues, .. } = search;
         for lease in &mut found.leases {
             // On the leader, use the lessor's table, because only that table includes renewals that were not
             // replicated. A follower has no table, so its remaining time is too low by at most a second.
             let remaining_ms = self.lessor.remaining_ms(lease.id, now_ms);
             lease.remaining_ms = remaining_ms.unwrap_or(lease.remaining_ms);
         }
-        found.leases.sort_by_key(|lease| lease.remaining_ms);
-        for queue in found.queues.values_mut() {
-            queue.sort_unstable_by_key(|contender| contender.create_revision);
+        loop {
+            let state = self.reads.blocking_state();
+            let count = found.locks.len();
+            let locks = std::iter::from_fn(|| queues.take(&state, caller));
+            found.locks.extend(locks.take(QUEUES_PER_LOCK));
+            if found.locks.len() == count {
+                break;
+            }
         }
+        let contenders = found.locks.iter().flat_map(|lock| &lock.queue);
+        // A queue also has its name, and perhaps the key that blocks it.
+        found.bytes = contenders.map(|it| 3 * (size_of::<Contender>() + it.key.len())).sum();
         found
     }
 }
@@ -96,6 +107,7 @@ struct Search<'a> {
     /// How many more keys may be searched.
     keys_left: usize,
     found: Coordination,
+    queues: Queues,
 }
 
 impl Search<'_> {
@@ -106,9 +118,15 @@ impl Search<'_> {
         let searched = if is_searched { key_count } else { 0 };
         self.keys_left -= searched;
         self.found.is_complete &= is_searched;
-        let may_read = |key| state.permits(self.caller, Access::Read(KeyRange::Key(key))).is_ok();
-        // As in etcd's API, a lease is visible to clients that may read all its keys.
-        let may_see = self.sees_all || (searched > 0 && lease.keys().all(may_read));
+        let may_read = |key: &[u8]| {
+            self.sees_all || state.permits(self.caller, Access::Read(KeyRange::Key(key))).is_ok()
+        };
+        let mut readable = if is_searched { lease.shared_keys() } else { Vec::new() };
+        readable.retain(|key| may_read(key));
+        // As in etcd's API, a lease is visible to clients that may read all its keys. A key in a queue is visible
+        // whatever else its lease has.
+        let may_see = self.sees_all || (searched > 0 && readable.len() == key_count);
+        readable.into_iter().for_each(|key| self.queues.add(state, key, id));
         if !may_see {
             return searched;
         }
@@ -125,52 +143,6 @@ impl Search<'_> {
                 key_count,
             });
         }
-        if searched > 0 {
-            let end = format!("/{id:x}");
-            for key in lease.keys() {
-                let Some(name) = lock_name(key, &end) else { continue };
-                let create_revision = state.create_revision(key).unwrap_or(0);
-                let contender = Contender { create_revision, lease_id: id, key: shortened(key) };
-                self.found.bytes += 2 * (size_of::<Contender>() + contender.key.len());
-                self.found.queues.entry(shortened(name)).or_default().push(contender);
-            }
-        }
         searched
-    }
-}
-
-/// Copies `name`. A long name is truncated and gets its checksum appended, so that different names stay different.
-fn shortened(name: &[u8]) -> Vec<u8> {
-    if name.len() <= NAME_BYTES_MAX {
-        return name.to_vec();
-    }
-    let end = format!("...{:08x}", crc32c::crc32c(name));
-    [&name[..NAME_BYTES_MAX - end.len()], end.as_bytes()].concat()
-}
-
-/// The name of the lock or election that `key` belongs to. As in etcd's `concurrency` package, the key consists of the
-/// name, a slash, and the id of its lease in hexadecimal. `end` is the expected suffix: the slash and the id.
-fn lock_name<'k>(key: &'k [u8], end: &str) -> Option<&'k [u8]> {
-    key.strip_suffix(end.as_bytes()).filter(|name| !name.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Regression: sixty locks with names of 1 MB took 334 MiB for one request.
-    #[test]
-    fn long_names_are_shortened_and_stay_different() {
-        let [one, other] = [b"a", b"b"].map(|end| shortened(&[&[7; 5000][..], end].concat()));
-        assert!(one != other && one.len() == NAME_BYTES_MAX);
-        assert_eq!(shortened(b"jobs"), b"jobs");
-    }
-
-    #[test]
-    fn keys_of_locks_end_with_their_lease() {
-        assert_eq!(lock_name(b"jobs/backup/694d7", "/694d7"), Some(&b"jobs/backup"[..]));
-        assert_eq!(lock_name(b"jobs/backup/694d8", "/694d7"), None);
-        assert_eq!(lock_name(b"694d7", "/694d7"), None);
-        assert_eq!(lock_name(b"/694d7", "/694d7"), None);
     }
 }

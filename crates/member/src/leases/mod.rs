@@ -2,11 +2,12 @@
 //!
 //! - `lessor/`: renews and expires leases.
 //! - `rhythm`: whether a connection's keep-alives are periodic.
-//! - `inspect`, `coordination`: leases and locks for the console.
+//! - `inspect`, `queues`, `coordination`: leases and locks for the console.
 
 pub(super) mod coordination;
 pub(super) mod inspect;
 pub(super) mod lessor;
+mod queues;
 pub(super) mod rhythm;
 
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_base::memory::Charge;
+use quorate_locks::Standing;
 use quorate_member::{
     Client, Contender, Coordination, Error, LeaseOverview, Member, run_blocking_with,
 };
@@ -52,7 +53,11 @@ struct Lease {
 #[derive(Serialize)]
 struct Lock {
     name: String,
-    /// The holder, then the waiters in order.
+    /// Whether the first of `queue` holds the lock; see [`Standing::name`].
+    state: &'static str,
+    /// The key that blocks the queue.
+    blocked_by: Option<String>,
+    /// The candidates, oldest first.
     queue: Vec<Claim>,
 }
 
@@ -65,14 +70,10 @@ struct Claim {
 
 impl From<&Coordination> for LeasesAndLocks {
     fn from(found: &Coordination) -> LeasesAndLocks {
-        let lock = |(name, queue): (&Vec<u8>, &Vec<Contender>)| Lock {
-            name: STANDARD.encode(name),
-            queue: queue.iter().map(Claim::from).collect(),
-        };
         LeasesAndLocks {
             lease_count: found.lease_count,
             leases: found.leases.iter().map(Lease::from).collect(),
-            locks: found.queues.iter().map(lock).collect(),
+            locks: found.locks.iter().map(Lock::from).collect(),
             is_complete: found.is_complete,
         }
     }
@@ -86,6 +87,20 @@ impl From<&LeaseOverview> for Lease {
             remaining_ms: lease.remaining_ms,
             keys: lease.keys.iter().map(|key| STANDARD.encode(key)).collect(),
             key_count: lease.key_count,
+        }
+    }
+}
+
+impl From<&quorate_member::Lock> for Lock {
+    fn from(lock: &quorate_member::Lock) -> Lock {
+        Lock {
+            name: STANDARD.encode(&lock.name),
+            state: lock.standing.name(),
+            blocked_by: match &lock.standing {
+                Standing::Blocked(key) => Some(STANDARD.encode(key)),
+                Standing::Held | Standing::Handover | Standing::Unknown => None,
+            },
+            queue: lock.queue.iter().map(Claim::from).collect(),
         }
     }
 }

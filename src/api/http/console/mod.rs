@@ -3,6 +3,8 @@
 //! ```text
 //!   /console/                  the page (assets)
 //!   /console/api/login         sets the session cookie, /console/api/logout removes it (session)
+//!   /console/api/session       the session's handle, and its user's permissions (session)
+//!   /console/api/end-sessions  ends sessions by their handles (session)
 //!   /console/api/status        what the login form shows (members)
 //!   /console/api/cluster       every member's figures (members, report)
 //!   /console/api/timeline      every member's last hour (timeline)
@@ -53,6 +55,9 @@ pub(crate) use ports::PortRules;
 const ROOT: &str = "/console/";
 const API: &str = "/console/api/";
 const GATEWAY: &str = "/console/api/v3/";
+
+/// The resources that the page reads with GET.
+const POLLED: [&str; 5] = ["status", "cluster", "leases", "session", "timeline"];
 
 /// The memory that is reserved for the reports or timelines of all members.
 const REPORTS_BYTES: usize = 1 << 20;
@@ -107,7 +112,8 @@ pub(crate) async fn handle(
     let mut response = match (request.method(), name) {
         (&Method::POST, "login") => session::log_in(pages, request, is_secure).await,
         (&Method::POST, "logout") => session::log_out(pages, request.headers()).await,
-        (&Method::GET, "status" | "cluster" | "leases" | "timeline") => {
+        (&Method::POST, "end-sessions") => Box::pin(session::end_all(pages, request)).await,
+        (&Method::GET, _) if POLLED.contains(&name) => {
             let page = poll(pages, name, request.headers(), memory).await;
             page.map_or_else(|refusal| session::refuse(&refusal), json)
         }
@@ -115,7 +121,8 @@ pub(crate) async fn handle(
         (&Method::POST, _) if browse::serves(name) => {
             Box::pin(browse::handle(console, name, request, is_secure, memory)).await
         }
-        (_, "login" | "logout" | "status" | "cluster" | "leases" | "timeline") => not_allowed(),
+        (_, "login" | "logout" | "end-sessions") => not_allowed(),
+        _ if POLLED.contains(&name) => not_allowed(),
         _ => not_found(),
     };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -136,6 +143,7 @@ async fn poll(
     let client = session::client(pages, fields).await?;
     match name {
         "cluster" => Ok(text(&members::overview(pages, &client).await)),
+        "session" => Ok(text(&session::describe(pages, &client, fields).await)),
         "timeline" => Ok(text(&timeline::of_cluster(&pages.member).await)),
         _ => leases::page(&pages.member, &client, memory).await,
     }

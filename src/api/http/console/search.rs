@@ -24,27 +24,77 @@ const TEXT_BYTES_MAX: usize = 64 * 1024;
 pub(super) const ELEMENT_BYTES_MAX: usize = 4096;
 
 /// A search for names that contain a text, ignoring the case of ASCII letters. `*` stands for any bytes.
+///
+/// The text may also be copied from the page, which escapes invisible bytes, and shortens long names with `…`.
 pub(super) struct Search {
-    /// In lower case, with a single `*` between its parts.
-    text: String,
-    /// The total length of the parts.
-    name_bytes_min: usize,
+    /// The text as it is, and what it means on the page if that differs.
+    patterns: Vec<Pattern>,
     examined: usize,
     examined_bytes: usize,
     found: usize,
 }
 
+/// Parts that a name must contain in this order.
+#[derive(PartialEq)]
+struct Pattern {
+    /// In lower case, and not empty.
+    parts: Vec<Vec<u8>>,
+    /// The total length of the parts.
+    name_bytes_min: usize,
+}
+
+impl Pattern {
+    fn new(parts: impl Iterator<Item = Vec<u8>>) -> Pattern {
+        let parts = parts.filter(|part| !part.is_empty()).map(|part| part.to_ascii_lowercase());
+        let parts = Vec::from_iter(parts);
+        Pattern { name_bytes_min: parts.iter().map(Vec::len).sum(), parts }
+    }
+
+    /// Whether a `name` in lower case matches.
+    fn matches(&self, name: &[u8]) -> bool {
+        let find = |at: usize, part: &Vec<u8>| {
+            memmem::find(&name[at..], part).map(|found| at + found + part.len())
+        };
+        // Compare the lengths first, so that the work depends on the name, and not on the text.
+        name.len() >= self.name_bytes_min && self.parts.iter().try_fold(0, find).is_some()
+    }
+}
+
+/// The bytes that the page shows as `text`; the reverse of `readable` in `console/src/bytes.ts`.
+fn unescaped(mut text: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while let Some(first) = text.chars().next() {
+        let (character, rest) = text.split_at(first.len_utf8());
+        let (meant, rest) = split_escape(text).unwrap_or_else(|| (character.into(), rest));
+        bytes.extend(meant);
+        text = rest;
+    }
+    bytes
+}
+
+/// If `text` begins with an escape such as `␣`, `\x0a` or `\u{2028}`: its bytes, and the rest of the text.
+fn split_escape(text: &str) -> Option<(Vec<u8>, &str)> {
+    if let Some(rest) = text.strip_prefix('␣') {
+        return Some((b" ".into(), rest));
+    }
+    if let Some(rest) = text.strip_prefix("\\x") {
+        let (digits, rest) = rest.split_at_checked(2)?;
+        return Some((vec![u8::from_str_radix(digits, 16).ok()?], rest));
+    }
+    let rest = text.strip_prefix("\\u{")?;
+    let (digits, rest) = rest.split_at(rest.bytes().take(7).position(|byte| byte == b'}')?);
+    let character = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+    Some((character.to_string().into(), &rest[1..]))
+}
+
 impl Search {
     pub(super) fn new(text: &str) -> Search {
-        let parts: Vec<&str> = text.split('*').filter(|part| !part.is_empty()).collect();
-        let name_bytes_min = parts.iter().map(|part| part.len()).sum();
-        Search {
-            text: parts.join("*").to_ascii_lowercase(),
-            name_bytes_min,
-            examined: 0,
-            examined_bytes: 0,
-            found: 0,
-        }
+        let mut patterns = vec![
+            Pattern::new(text.split('*').map(Vec::from)),
+            Pattern::new(text.split(['*', '…']).map(unescaped)),
+        ];
+        patterns.dedup();
+        Search { patterns, examined: 0, examined_bytes: 0, found: 0 }
     }
 
     /// Whether `name` matches. Counts the name towards the limits of the request.
@@ -52,12 +102,7 @@ impl Search {
         self.examined += 1;
         self.examined_bytes += name.len();
         let name = name.to_ascii_lowercase();
-        let find = |at: usize, part: &str| {
-            memmem::find(&name[at..], part.as_bytes()).map(|found| at + found + part.len())
-        };
-        // Compare the lengths first, so that the work depends on the name, and not on the text.
-        let is_match =
-            name.len() >= self.name_bytes_min && self.text.split('*').try_fold(0, find).is_some();
+        let is_match = self.patterns.iter().any(|pattern| pattern.matches(&name));
         self.found += usize::from(is_match);
         is_match
     }
@@ -126,6 +171,21 @@ mod tests {
             ("[a-z]", false),
         ] {
             assert_eq!(Search::new(text).matches(b"/App/\xff/config.json"), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn names_are_found_as_the_page_shows_them() {
+        for (text, name, expected) in [
+            (r"a\x0ab\xff", &b"a\nb\xff"[..], true),
+            (r"a\u{2028}", "a\u{2028}b".as_bytes(), true),
+            (r"c:\x64", br"C:\x64\bin", true),
+            ("a␣␣b", b"a  b", true),
+            ("long…end", b"long name with an end", true),
+            (r"a\x2ab", b"a-b", false),
+            (r"\xé\u{\x", b"other", false),
+        ] {
+            assert_eq!(Search::new(text).matches(name), expected, "{text}");
         }
     }
 

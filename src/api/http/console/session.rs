@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
@@ -14,21 +16,45 @@ use hyper::body::Incoming;
 use quorate_base::identity::ClusterId;
 use quorate_grpc::Body;
 use quorate_member::{Client, Error};
+use quorate_proto::authpb::Permission;
 use quorate_state::{Access, AuthError, Caller, Credential};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::api::http::{Pages, error, with};
 
-/// Largest body of a login.
-const LOGIN_BYTES_MAX: usize = 4096;
+/// The largest body of a login, or of a list of handles.
+const BODY_BYTES_MAX: usize = 4096;
 
-/// The timeout for receiving a login request.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for receiving such a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
 struct Login {
     name: String,
     password: String,
+}
+
+#[derive(Deserialize)]
+struct Handles {
+    handles: Vec<String>,
+}
+
+/// What the page knows about its session.
+#[derive(Serialize)]
+pub(super) struct Session {
+    /// Ends the session from any host name, and permits nothing else. `None` without a cookie.
+    handle: Option<String>,
+    permissions: Vec<Grant>,
+}
+
+/// A permission in the form of the JSON gateway.
+#[derive(Serialize)]
+struct Grant {
+    #[serde(rename = "permType")]
+    kind: &'static str,
+    key: String,
+    range_end: String,
 }
 
 /// An error in the form of the JSON gateway.
@@ -111,10 +137,7 @@ pub(super) async fn log_in(
     is_secure: bool,
 ) -> Response<Body> {
     let from = request.extensions().get().map(SocketAddr::ip);
-    let body = Limited::new(request.into_body(), LOGIN_BYTES_MAX).collect();
-    let body = tokio::time::timeout(LOGIN_TIMEOUT, body).await.ok().and_then(Result::ok);
-    let login = body.and_then(|body| serde_json::from_slice(&body.to_bytes()).ok());
-    let Some(Login { name, password }) = login else {
+    let Some(Login { name, password }) = receive(request).await else {
         return error(StatusCode::BAD_REQUEST, "a login is JSON with name and password");
     };
     let client = Client::new(Arc::clone(&pages.worker)).with_address(from);
@@ -136,6 +159,44 @@ pub(super) async fn log_out(pages: &Pages, fields: &HeaderMap) -> Response<Body>
         *response.body_mut() = failure.into_body();
     }
     response
+}
+
+/// Describes the session of `client`, whose request has the header `fields`.
+pub(super) async fn describe(pages: &Pages, client: &Client, fields: &HeaderMap) -> Session {
+    let access = &pages.member.access;
+    let handle = match cookie(fields, pages.member.identity().cluster_id) {
+        Some(token) => access.handle_of(client, token.as_bytes()).await,
+        None => None,
+    };
+    let grant = |permission: &Permission| Grant {
+        kind: permission.perm_type().as_str_name(),
+        key: STANDARD.encode(&permission.key),
+        range_end: STANDARD.encode(&permission.range_end),
+    };
+    Session {
+        handle,
+        permissions: access.own_permissions(client).await.iter().map(grant).collect(),
+    }
+}
+
+/// Ends the sessions whose handles are in the body. This needs no login.
+pub(super) async fn end_all(pages: &Pages, request: Request<Incoming>) -> Response<Body> {
+    let Some(Handles { handles }) = receive(request).await else {
+        return error(StatusCode::BAD_REQUEST, "expected up to 4 KiB of JSON with handles");
+    };
+    let client = Client::new(Arc::clone(&pages.worker));
+    match pages.member.access.end_sessions(&client, &handles).await {
+        Ok(()) => with(StatusCode::OK, "application/json", &b"{}"[..]),
+        // Not `refuse`: its status 401 would tell the page that its own session has ended.
+        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+    }
+}
+
+/// The JSON in the body of `request`; `None` if it is invalid, too large or too late.
+async fn receive<T: DeserializeOwned>(request: Request<Incoming>) -> Option<T> {
+    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
+    let body = tokio::time::timeout(BODY_TIMEOUT, body).await.ok()?.ok()?;
+    serde_json::from_slice(&body.to_bytes()).ok()
 }
 
 fn with_cookie(pages: &Pages, token: &str, more: &str) -> Response<Body> {

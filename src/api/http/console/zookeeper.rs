@@ -40,7 +40,8 @@ struct Login {
 pub(super) struct ChildrenRequest {
     login: Option<Login>,
     path: String,
-    /// Without a search, the children are listed. A search lists each descendant whose relative path matches.
+    /// Without a search, the children are listed. A search lists each descendant whose relative path matches, or
+    /// whose absolute path does if the text has a slash.
     #[serde(deserialize_with = "search_text")]
     search: String,
     /// The cursor: the last path that was examined, relative to `path`.
@@ -262,6 +263,7 @@ pub(super) async fn children(
 ) -> Result<Listing, Refusal> {
     let caller = caller(browser, request.login.as_ref()).await?;
     let is_recursive = !request.search.is_empty();
+    let is_absolute = request.search.contains('/');
     let search = Search::new(&request.search);
     let mut walk = Walk {
         browser,
@@ -285,8 +287,9 @@ pub(super) async fn children(
             return Ok(Listing { znodes, next: last, has_skipped: walk.has_skipped });
         }
         let relative = &path[prefix_len..];
-        walk.search.count(0, prefix_len);
-        if walk.search.matches(relative.as_bytes()) {
+        let compared = if is_absolute { &path } else { relative };
+        walk.search.count(0, path.len() - compared.len());
+        if walk.search.matches(compared.as_bytes()) {
             let stat = ZooKeeperService::of(browser.member)
                 .read_znodes(|tree| stat_of(tree, &walk.caller, &path))
                 .await;

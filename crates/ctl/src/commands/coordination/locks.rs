@@ -1,8 +1,7 @@
 //! `locks`: lists locks and elections with their holders and the clients that wait.
 //!
-//! etcd clients implement a lock or an election as a queue of keys `<name>/<lease in hexadecimal>`. Each key is
-//! attached to the lease in its name, and the oldest key belongs to the holder. This command finds the queues by that
-//! key format, so it does not matter which client created them.
+//! It finds the queues by the format of their keys, so it does not matter which client created them. [`quorate_locks`]
+//! decides who holds a lock, as it does for the console.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -11,10 +10,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use quorate_client::coordination::candidate::{first_of, lingering_lease, prefix_of};
+use quorate_client::coordination::candidate::{first_of, prefix_of};
 use quorate_client::coordination::lease;
+use quorate_locks::{CandidateKey, Oldest, Queue, Standing, handover_lease, queue_of};
 use quorate_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
+use tonic::Code;
 
 use crate::client::pages::{Pages, read_keys};
 use crate::client::{Client, client_and_format};
@@ -30,7 +31,11 @@ Shows the locks and elections whose names begin with PREFIX: the holder or leade
 
 BY and AGE are known for clients of `quoratectl lock --owner`, which stores its user and the time at which it asked \
 for the lock. For elections, BY is the proposal. TTL is the time until the key expires if its client stops renewing \
-the lease. The state is `blocked` if an older key under NAME/ is not a candidate; a warning names that key.";
+the lease.
+
+The STATE of the first candidate is `held`, or `handover` while it waits for the previous holder to stop. It is `blocked` \
+if an older key under NAME/ is not a candidate; a warning names that key. It is `unknown` if PREFIX or your permissions \
+cover only a part of the queue.";
 
 /// Arguments of `locks`.
 #[derive(Args, Clone, Debug)]
@@ -53,8 +58,14 @@ struct Waiter {
     key: KeyValue,
     /// Seconds until the key expires, unless its lease is renewed.
     ttl: i64,
-    /// For the first candidate: an older key that keeps it from holding the lock.
-    blocked_by: Option<String>,
+}
+
+/// A lock or an election.
+struct Lock {
+    name: Vec<u8>,
+    standing: Standing,
+    /// Oldest first, and never empty.
+    queue: Vec<Waiter>,
 }
 
 impl Waiter {
@@ -80,39 +91,25 @@ pub(crate) async fn run(
         return Err(Error::BadFeature(text.to_owned()));
     }
     let prefix = args.prefix.clone().unwrap_or_default();
-    let mut queues: BTreeMap<Vec<u8>, Vec<Waiter>> = BTreeMap::new();
-    let mut pages = Pages::of_prefix(&client, &prefix, 0);
-    while let Some(page) = pages.next().await? {
-        let keys: Vec<_> =
-            page.into_iter().map(|kv| kv.key).filter(|key| has_lease_suffix(key)).collect();
-        for key in read_keys(&client, &keys).await?.into_iter().flatten() {
-            let Some(name) = queue_of(&key).map(<[u8]>::to_vec) else { continue };
-            let ttl = client.explained(lease::time_to_live(&client, key.lease, false)).await?.ttl;
-            queues.entry(name).or_default().push(Waiter { key, ttl, blocked_by: None });
-        }
-    }
-    for (name, queue) in &mut queues {
-        queue.sort_by_key(|waiter| waiter.key.create_revision);
-        queue[0].blocked_by = foreign_key(&client, name, queue[0].key.create_revision).await;
-        if let Some(key) = &queue[0].blocked_by {
-            eprintln!("Warning: {} is blocked by the key {key}", readable(name));
+    let locks = find(&client, &prefix).await?;
+    for lock in &locks {
+        if let Standing::Blocked(key) = &lock.standing {
+            eprintln!("Warning: {} is blocked by the key {}", readable(&lock.name), readable(key));
         }
     }
     if format == Format::Json {
-        let all = queues.iter().map(|(name, queue)| describe(name, queue));
-        writeln!(out, "{}", Value::Array(all.collect()))?;
+        writeln!(out, "{}", Value::from_iter(locks.iter().map(describe)))?;
         return Ok(());
     }
     let now = calendar::now();
-    let rows: Vec<Vec<String>> =
-        queues.iter().flat_map(|(name, queue)| rows(name, queue, now)).collect();
+    let rows: Vec<Vec<String>> = locks.iter().flat_map(|lock| rows(lock, now)).collect();
     if rows.is_empty() {
         eprintln!("No lock is held.");
         let name = prefix.as_bytes().strip_suffix(b"/").unwrap_or(prefix.as_bytes());
         if !name.is_empty()
-            && let Some(key) = foreign_key(&client, name, i64::MAX).await
+            && let Standing::Blocked(key) = standing(&client, name, None).await?
         {
-            eprintln!("The key {key} would block a lock named {}.", readable(name));
+            eprintln!("The key {} would block a lock named {}.", readable(&key), readable(name));
         }
         return Ok(());
     }
@@ -128,45 +125,61 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// The oldest key in the queue `name`, if it was created before `revision` and belongs to no candidate. A failure is
-/// ignored, because the user may have access to only a part of the queue.
-async fn foreign_key(client: &Client, name: &[u8], revision: i64) -> Option<String> {
-    let prefix = prefix_of(name);
-    let first = client.range(&first_of(&prefix)).await.ok()?.kvs.pop()?;
-    let is_notice = first.lease != 0 && first.key.strip_prefix(&prefix[..]) == Some(b"term");
-    let is_foreign = !is_notice && queue_of(&first) != Some(name);
-    (is_foreign && first.create_revision < revision).then(|| readable(&first.key))
+/// The locks and elections that have a candidate whose key begins with `prefix`.
+async fn find(client: &Client, prefix: &OsString) -> Result<Vec<Lock>, Error> {
+    let mut queues: BTreeMap<Vec<u8>, Vec<Waiter>> = BTreeMap::new();
+    let mut pages = Pages::of_prefix(client, prefix, 0);
+    while let Some(page) = pages.next().await? {
+        // Keys-only pages omit the lease, so this is only a first filter.
+        let keys = page.into_iter().map(|kv| kv.key);
+        let keys = Vec::from_iter(keys.filter(|key| CandidateKey::parse(key).is_some()));
+        for key in read_keys(client, &keys).await?.into_iter().flatten() {
+            let Some(name) = queue_of(&key.key, key.lease).map(<[u8]>::to_vec) else { continue };
+            let ttl = client.explained(lease::time_to_live(client, key.lease, false)).await?.ttl;
+            queues.entry(name).or_default().push(Waiter { key, ttl });
+        }
+    }
+    let mut locks = Vec::new();
+    for (name, mut queue) in queues {
+        queue.sort_by_key(|waiter| waiter.key.create_revision);
+        let standing = standing(client, &name, Some(&queue[0].key)).await?;
+        locks.push(Lock { name, standing, queue });
+    }
+    Ok(locks)
 }
 
-/// Whether a key ends with what looks like a lease ID. Keys-only pages omit the lease, so this is only a first filter.
-fn has_lease_suffix(key: &[u8]) -> bool {
-    let last = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    (1..=16).contains(&last.len())
-        && last.len() < key.len()
-        && last.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+/// The standing of the `first` candidate in the queue `name`, or of one that would join it now.
+async fn standing(
+    client: &Client,
+    name: &[u8],
+    first: Option<&KeyValue>,
+) -> Result<Standing, Error> {
+    let oldest = match client.explained(client.range(&first_of(&prefix_of(name)))).await {
+        Err(Error::Rpc(status)) if status.code() == Code::PermissionDenied => None,
+        response => response?.kvs.pop(),
+    };
+    let oldest = oldest.as_ref().map(|kv| Oldest {
+        key: &kv.key,
+        create_revision: kv.create_revision,
+        lease: kv.lease,
+    });
+    let mut queue = Queue { name, first_revision: i64::MAX, has_handover_lease: false, oldest };
+    if let Some(first) = first {
+        let handover = lease::time_to_live(client, handover_lease(&first.key), false);
+        queue.has_handover_lease = client.explained(handover).await?.granted_ttl > 0;
+        queue.first_revision = first.create_revision;
+    }
+    Ok(queue.standing())
 }
 
-/// The name of the queue that a key belongs to; `None` if the key does not have the form of a queue's key.
-fn queue_of(key: &KeyValue) -> Option<&[u8]> {
-    let without = |lease: i64| key.key.strip_suffix(format!("/{lease:x}").as_bytes());
-    without(key.lease).or_else(|| without(lingering_lease(key.lease))).filter(|_| key.lease != 0)
-}
-
-fn rows(name: &[u8], queue: &[Waiter], now: SystemTime) -> Vec<Vec<String>> {
+fn rows(Lock { name, standing, queue }: &Lock, now: SystemTime) -> Vec<Vec<String>> {
     let row = |(position, waiter): (usize, &Waiter)| {
         let (by, asked) = waiter.signature();
         let age = asked.and_then(|asked| now.duration_since(asked).ok());
         let age = age.map(|age| go::format_duration(Duration::from_secs(age.as_secs())));
         vec![
             readable(name),
-            if waiter.blocked_by.is_some() {
-                "blocked"
-            } else if position == 0 {
-                "held"
-            } else {
-                "waiting"
-            }
-            .to_owned(),
+            if position == 0 { standing.name() } else { "waiting" }.to_owned(),
             if by.is_empty() { "-".to_owned() } else { by },
             age.unwrap_or_else(|| "-".to_owned()),
             format!("{}s", waiter.ttl),
@@ -175,7 +188,7 @@ fn rows(name: &[u8], queue: &[Waiter], now: SystemTime) -> Vec<Vec<String>> {
     queue.iter().enumerate().map(row).collect()
 }
 
-fn describe(name: &[u8], queue: &[Waiter]) -> Value {
+fn describe(Lock { name, standing, queue }: &Lock) -> Value {
     let candidates = queue.iter().map(|waiter| {
         let (by, asked) = waiter.signature();
         json!({
@@ -187,9 +200,13 @@ fn describe(name: &[u8], queue: &[Waiter]) -> Value {
             "create_revision": waiter.key.create_revision,
         })
     });
-    let mut lock = json!({ "name": readable(name), "candidates": candidates.collect::<Vec<_>>() });
-    if let Some(key) = &queue[0].blocked_by {
-        lock["blocked_by"] = json!(key);
+    let mut lock = json!({
+        "name": readable(name),
+        "state": standing.name(),
+        "candidates": Value::from_iter(candidates),
+    });
+    if let Standing::Blocked(key) = standing {
+        lock["blocked_by"] = json!(readable(key));
     }
     lock
 }
@@ -207,28 +224,16 @@ mod tests {
     }
 
     #[test]
-    fn queue_contains_only_keys_that_end_with_their_lease() {
-        assert_eq!(queue_of(&key("a/b/1f", 31, "")), Some(&b"a/b"[..]));
-        assert_eq!(queue_of(&key("a/b/1f", 30, "")), None);
-        assert_eq!(queue_of(&key("a/0", 0, "")), None);
-        assert!(
-            has_lease_suffix(b"a/b/1f")
-                && !has_lease_suffix(b"a/b/x")
-                && !has_lease_suffix(b"1f")
-                && !has_lease_suffix(b"a/")
-        );
-    }
-
-    #[test]
     fn signature_round_trips() {
         let at = UNIX_EPOCH + Duration::from_secs(1_795_000_000);
         let value = signature(at);
-        let waiter = Waiter { key: key("a/1", 1, &value), ttl: 9, blocked_by: None };
+        let waiter = Waiter { key: key("a/1", 1, &value), ttl: 9 };
         let (who, asked) = waiter.signature();
         assert_eq!((who, asked), (value.rsplit_once(' ').unwrap().0.to_owned(), Some(at)));
-        let row = rows(b"a", &[waiter], at + Duration::from_secs(61)).remove(0);
+        let lock = Lock { name: b"a".into(), standing: Standing::Held, queue: vec![waiter] };
+        let row = rows(&lock, at + Duration::from_secs(61)).remove(0);
         assert_eq!(row[3..], ["1m1s", "9s"]);
-        let proposal = Waiter { key: key("a/1", 1, "node 7"), ttl: 9, blocked_by: None };
+        let proposal = Waiter { key: key("a/1", 1, "node 7"), ttl: 9 };
         assert_eq!(proposal.signature(), ("node 7".to_owned(), None));
     }
 }
