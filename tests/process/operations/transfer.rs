@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use support::client::metric;
 use support::ctl::{command, ctl, try_ctl};
 use support::program::quoratectl;
 use support::server::{Server, program_under_test};
@@ -85,6 +86,41 @@ fn copy_is_one_revision_that_undo_takes_back() {
         }
         assert_eq!(values(at, "/prod/"), "0 3 later");
     }
+}
+
+/// Regression: `diff` and `undo` sent two requests for each changed key.
+#[tokio::test]
+async fn values_of_many_changed_keys_are_read_together() {
+    const KEYS: usize = 250;
+    let server = Server::start_alone(&program_under_test());
+    let at = server.endpoint();
+    ctl(at, "retention set /app/ --keep=1d");
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("keys.yaml");
+    let import = |numbers: std::ops::Range<usize>, edition: &str| {
+        let line = |number| format!("/app/k{number:03}: {edition}-{number:0>200}\n");
+        fs::write(&file, String::from_iter(numbers.map(line))).unwrap();
+        ctl(at, &format!("import {} --prune=/app/ --yes", file.display()));
+        ctl(at, "export /app/")
+    };
+    let original = import(0..KEYS, "old");
+    import(10..KEYS + 20, "new");
+
+    let ranges = r#"grpc_server_started_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
+    let before = metric(at, ranges).await;
+    let difference = ctl(at, "diff /app/ 2 3");
+    assert!(metric(at, ranges).await - before < 10.0);
+    let values = |start: &str| -> Vec<usize> {
+        difference.lines().filter_map(|line| line.strip_prefix(start)?.parse().ok()).collect()
+    };
+    assert_eq!(values("-old-"), Vec::from_iter(0..KEYS));
+    assert_eq!(values("+new-"), Vec::from_iter(10..KEYS + 20));
+    assert_eq!(ctl(at, "diff /app/ 2 3 --max-recv-bytes=10000"), difference);
+
+    ctl(at, "undo 3 --yes");
+    assert_eq!(ctl(at, "export /app/"), original);
+    ctl(at, "compaction 4");
+    assert_eq!(ctl(at, "diff /app/ 2 3"), difference, "from the retained history");
 }
 
 /// Regression: `undo` compared revisions, so it refused a key whose value was repeated or restored.

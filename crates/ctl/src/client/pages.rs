@@ -15,7 +15,7 @@ use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
 
 /// Keys per transaction of [`read_keys`]; etcd accepts 128 operations by default.
-const KEYS_PER_TXN: usize = 100;
+pub(crate) const KEYS_PER_TXN: usize = 100;
 
 /// Reads the given keys, including the values and leases that [`Pages::of_prefix`] omits. Returns `None` for each key
 /// that does not exist.

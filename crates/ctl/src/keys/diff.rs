@@ -3,6 +3,7 @@
 //! Both revisions are read in parallel, sorted by key and without values. Values are fetched only for keys that have
 //! changed, so a large store with few changes is compared quickly.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io::Write;
 
@@ -16,13 +17,17 @@ use similar::{ChangeTag, TextDiff};
 
 use super::past::Source;
 use crate::client::Client;
-use crate::client::pages::Pages;
+use crate::client::pages::{KEYS_PER_TXN, Pages};
 use crate::client::range::key_range;
 use crate::error::Error;
 use crate::terminal::paint::{self, Paint, counted, harmless, readable};
 
 /// Number of unchanged lines printed around a change.
 const CONTEXT_LINES: usize = 3;
+
+/// Names per page of a comparison. Pages are large because the server counts the rest of the range for each one, which
+/// takes a scan at an earlier revision.
+const PAGE_NAMES: i64 = 10_000;
 
 /// A key that differs between two revisions. At least one side has it.
 pub(crate) struct Difference {
@@ -69,6 +74,8 @@ pub(crate) struct Comparison<'a> {
     source: Source,
     before: Side<'a>,
     after: Side<'a>,
+    /// Differences that were found ahead, so that their values could be fetched together.
+    found: VecDeque<Difference>,
 }
 
 impl<'a> Comparison<'a> {
@@ -81,14 +88,15 @@ impl<'a> Comparison<'a> {
     ) -> Result<Self, Error> {
         let (key, range_end) = key_range(prefix, None, true, false);
         let keys = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };
-        let at = |revision| RangeRequest { revision, ..keys.clone() };
+        let at = |revision| RangeRequest { revision, limit: PAGE_NAMES, ..keys.clone() };
         // Read both sides from one source, or keys with a lease would seem to differ.
         let source = Source::find(client, &at(if new == 0 { old } else { old.min(new) })).await?;
         let mut after = Side::new(source.pages(client, at(new)));
         // Read the first page of the new side now. If no second revision was given, this read fixes it at the current
         // revision.
         after.peek().await?;
-        Ok(Self { client, source, before: Side::new(source.pages(client, at(old))), after })
+        let before = Side::new(source.pages(client, at(old)));
+        Ok(Self { client, source, before, after, found: VecDeque::new() })
     }
 
     /// The newer of the two revisions.
@@ -98,13 +106,21 @@ impl<'a> Comparison<'a> {
 
     /// The next key that differs.
     pub(crate) async fn next(&mut self, keys_only: bool) -> Result<Option<Difference>, Error> {
-        let Self { client, source, before, after } = self;
-        let Some(mut difference) = next(before, after).await? else { return Ok(None) };
-        if !keys_only {
-            fetch(client, *source, &mut difference.old, before.pages.revision()).await?;
-            fetch(client, *source, &mut difference.new, after.pages.revision()).await?;
+        let Self { client, source, before, after, found } = self;
+        if found.is_empty() {
+            while found.len() < KEYS_PER_TXN
+                && let Some(difference) = next(before, after).await?
+            {
+                found.push_back(difference);
+            }
+            if !keys_only {
+                let old = found.iter_mut().flat_map(|it| &mut it.old).collect();
+                fetch(client, *source, old, before.pages.revision()).await?;
+                let new = found.iter_mut().flat_map(|it| &mut it.new).collect();
+                fetch(client, *source, new, after.pages.revision()).await?;
+            }
         }
-        Ok(Some(difference))
+        Ok(found.pop_front())
     }
 }
 
@@ -150,16 +166,16 @@ async fn next(before: &mut Side<'_>, after: &mut Side<'_>) -> Result<Option<Diff
     }
 }
 
-/// Fills in the value of `kv` by reading the key at `revision`.
+/// Fills in the values of `pairs` by reading their keys at `revision`.
 async fn fetch(
     client: &Client,
     source: Source,
-    kv: &mut Option<KeyValue>,
+    pairs: Vec<&mut KeyValue>,
     revision: i64,
 ) -> Result<(), Error> {
-    if let Some(kv) = kv {
-        let request = RangeRequest { key: kv.key.clone(), revision, ..RangeRequest::default() };
-        if let Some(whole) = source.range(client, &request, false).await?.kvs.pop() {
+    let keys = Vec::from_iter(pairs.iter().map(|kv| kv.key.clone()));
+    for (kv, whole) in pairs.into_iter().zip(source.read_keys(client, &keys, revision).await?) {
+        if let Some(whole) = whole {
             *kv = whole;
         }
     }

@@ -1,15 +1,20 @@
 //! Reads keys at an earlier revision: through etcd's API, or from the retained history if the revision is compacted.
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::quorate::operate::retention_client::RetentionClient;
 use quorate_state::RequestError;
 use tonic::Code;
 
-use crate::client::pages::Pages;
+use crate::client::pages::{Pages, read_first};
 use crate::client::range::range;
 use crate::client::{Client, Repeat, Session};
 use crate::error::Error;
+
+/// The number of concurrent requests for keys that cannot be read in a transaction.
+const CONCURRENT_READS: usize = 16;
 
 /// Where a revision is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +86,32 @@ impl Source {
                 .await
         };
         client.call(Repeat::Safe, request, call).await
+    }
+
+    /// Reads `keys` at `revision`. Returns `None` for each key that did not exist.
+    pub(crate) async fn read_keys(
+        self,
+        client: &Client,
+        keys: &[Bytes],
+        revision: i64,
+    ) -> Result<Vec<Option<KeyValue>>, Error> {
+        let get =
+            |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
+        // Transactions cannot read the retained history.
+        if self == Source::Store {
+            match read_first(client, keys, get).await {
+                // Together, the values may be too large. The reads below report any other cause.
+                Err(Error::Rpc(_)) => {}
+                found => return found,
+            }
+        }
+        let mut found = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(CONCURRENT_READS) {
+            let requests = Vec::from_iter(keys.iter().map(get));
+            let reads = requests.iter().map(|request| self.range(client, request, false));
+            found.extend(try_join_all(reads).await?.into_iter().map(|mut range| range.kvs.pop()));
+        }
+        Ok(found)
     }
 
     /// Reads a range in pages.
