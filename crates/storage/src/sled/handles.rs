@@ -105,7 +105,8 @@ fn flush_until_settled(database: &Database) -> io::Result<()> {
 /// An open database and the idle handles of its readers.
 struct OpenDatabase {
     master: Mutex<Database>,
-    idle: Mutex<Vec<Database>>,
+    /// Boxed, because a handle has about 20 KiB, and moving it in and out of the pool takes as long as a read.
+    idle: Mutex<Vec<Box<Database>>>,
 }
 
 /// A pool of database handles for readers. It is closed while the writer reopens sled.
@@ -126,7 +127,7 @@ impl HandlePool {
             return Err(io::Error::other("the store is closed"));
         };
         let idle = open.idle.lock().pop();
-        let handle = idle.unwrap_or_else(|| open.master.lock().clone());
+        let handle = idle.unwrap_or_else(|| Box::new(open.master.lock().clone()));
         let result = read(&handle);
         open.idle.lock().push(handle);
         result
