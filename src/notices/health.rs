@@ -72,14 +72,12 @@ fn of_problem(problem: Problem, name: &str) -> Option<Finding> {
              replace the machine"
         }
         Problem::Damaged => "Turn on self-repair, or replace the member. See docs/self-repair.md",
-        Problem::DiskFull => {
-            "It refuses writes until there is space. Enlarge the disk, or delete files that are not in member/"
-        }
+        Problem::DiskFull => "It refuses writes until then. Never delete files in member/",
         Problem::Joining => "Wait until it has caught up before you stop another member",
     };
     let text = match problem {
         // Clients print this one without the name of its member.
-        Problem::DiskFull => format!("the disk of {name} is full"),
+        Problem::DiskFull => format!("the disk of {name} is full: free some space on it"),
         _ => problem.to_string(),
     };
     Some(Finding {

@@ -76,6 +76,7 @@ fn absent(peer: &Peer, peers: &[Peer], has_leader: bool) -> Option<Finding> {
     if !has_leader {
         return Some(unreached);
     }
+    let urls = peer.node.peer_urls.join(",");
     let removal = format!("quoratectl member remove {:x}", peer.id);
     Some(if let Some(replaced) = peers.iter().find(|other| other.id == peer.node.replaces) {
         Finding {
@@ -92,7 +93,7 @@ fn absent(peer: &Peer, peers: &[Peer], has_leader: bool) -> Option<Finding> {
     } else if !peer.has_started {
         Finding {
             kind: "not_started".to_owned(),
-            text: format!("the member {name} has not joined yet: {error}"),
+            text: format!("the member at {urls} has not joined yet: {error}"),
             remedy: "Start it, or remove it:".to_owned(),
             command: removal,
             ..unreached

@@ -78,7 +78,7 @@ impl<'a> ClientPorts<'a> {
         self.other_apis.iter().for_each(JoinHandle::abort);
         self.accept(|protocol| protocol.other_clients().is_none());
         tracing::error!("{advice}");
-        match notify::show_notices(self.board()).await {}
+        match notify::show_notices(self.member).await {}
     }
 
     async fn serve_data(&mut self, published: oneshot::Receiver<()>) -> ExitReason {
@@ -105,7 +105,7 @@ impl<'a> ClientPorts<'a> {
         self.accept(|_| true);
         self.board().post(Source::Restriction, Vec::new());
         let report =
-            join(notify::report_ready(self.member.node()), notify::show_notices(self.board()));
+            join(notify::report_ready(self.member.node()), notify::show_notices(self.member));
         tokio::select! {
             ((), never) = report => match never {},
             reason = self.until_kept_out() => reason,

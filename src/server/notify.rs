@@ -10,7 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use quorate_base::notices::{Board, Finding, Sentences};
+use quorate_base::notices::{Finding, Sentences};
+use quorate_member::Member;
 use quorate_raft::{Node, Problem, Waiting};
 
 use crate::notices;
@@ -67,18 +68,21 @@ pub(super) async fn report_ready(node: &Node) {
     notify("READY=1");
 }
 
-/// Keeps the status equal to the notices on `board`. All users of the machine can read it.
-pub(super) async fn show_notices(board: &Board) -> Infallible {
+/// Keeps the status equal to the notices of `member`. All users of the machine can read it.
+pub(super) async fn show_notices(member: &Member) -> Infallible {
+    let mut health = member.node().health.watch();
     // The first status is sent even if it is empty, because it replaces that of the start.
     let mut shown = None;
     while env::var_os("NOTIFY_SOCKET").is_some() {
         let describe = |finding: &Finding| Sentences(&finding.to_notice(false)).to_string();
-        let text = Vec::from_iter(board.findings().iter().map(describe)).join(" | ");
+        let findings = notices::current(member, member.node().peers().metrics());
+        let text = Vec::from_iter(findings.iter().map(describe)).join(" | ");
         if shown.as_ref() != Some(&text) {
             status(&text);
             shown = Some(text);
         }
-        tokio::time::sleep(notices::TICK / 2).await;
+        // Do not wait for a tick if the health changes: a damaged member may restart before it.
+        drop(tokio::time::timeout(notices::TICK, health.changed()).await);
     }
     std::future::pending().await
 }

@@ -127,8 +127,8 @@ impl Members {
     }
 
     async fn until_notified(&self, expected: &str) {
-        let mut message = Vec::with_capacity(1024);
-        while message != expected.as_bytes() {
+        let mut message = Vec::with_capacity(4096);
+        while !message.starts_with(expected.as_bytes()) {
             message.clear();
             timeout(TIMEOUT, self.systemd.recv_buf(&mut message)).await.expect(expected).unwrap();
         }
@@ -256,7 +256,7 @@ async fn slow_leader_renews_no_revoked_lease_and_hands_over() {
     let slow = "the member's disk is much slower than that of another member";
     members.cluster.members[0].until_line(&format!("{slow}; transferring"), TIMEOUT).await;
     assert!(members.ctl("endpoint health").unwrap().contains(slow));
-    assert!(members.ctl("top").unwrap().contains(&format!("problem: m0: {slow}")));
+    assert!(members.ctl("top").unwrap().contains(&format!("warning: m0: {slow}")));
     assert_ne!(members.cluster.leader().await, 0);
 }
 

@@ -626,7 +626,7 @@ async fn assert_names_the_full_disk(server: &Server) {
             format!("Error: etcdserver: mvcc: database space exceeded\n{full}\n"),
         ),
         (&["endpoint", "health"], format!("is unhealthy: failed to commit proposal: {full}\n")),
-        (&["top", "--interval=10ms"], format!("problem: {full}\n")),
+        (&["top", "--interval=10ms"], format!("problem: alone: {full}. ")),
     ] {
         let output = Command::new(quoratectl()).args(["--endpoints", at]).args(command).output();
         let output = output.expect("quoratectl runs");

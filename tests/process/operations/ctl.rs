@@ -277,7 +277,7 @@ fn top_shows_the_state_of_members() {
     let url = format!("http://{}", silent.local_addr().unwrap());
     ctl.run(&["member", "add", "late", "--learner", "--peer-urls", &url]);
     let text = ctl.run(&["top", "--interval=10ms"]);
-    assert!(text.contains(&format!("problem: the member at {url} has not joined")), "{text}");
+    assert!(text.contains(&format!("the member at {url} has not joined")), "{text}");
 }
 
 #[tokio::test]

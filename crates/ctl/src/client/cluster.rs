@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, TryFutureExt, join};
 use prost::Message;
-use quorate_base::notices::Sentences;
 use quorate_client::raw::{Refusal, Repeat, Session};
 use quorate_client::{Builder, Failure, Notice};
 use quorate_proto::etcdserverpb::StatusResponse;
@@ -340,7 +339,7 @@ impl Client {
     async fn full_disks(&self) -> Option<String> {
         let mut found = notices::merged(self.notices().await);
         found.retain(|reported| reported.notice.kind == "disk_full");
-        let full = Vec::from_iter(found.iter().map(|it| Sentences(&it.notice).to_string()));
+        let full = Vec::from_iter(found.into_iter().map(|reported| reported.notice.text));
         (!full.is_empty()).then(|| full.join("\n"))
     }
 

@@ -46,7 +46,13 @@ impl SimCluster {
     }
 
     /// Crashes the `leader`, and drops what it has sent. Reads must find `count` keys or fail until it is back.
-    pub(super) async fn check_keys_outlast(&self, leader: usize, crash: Crash, count: i64) {
+    /// Returns what the others have said about their leader meanwhile.
+    pub(super) async fn check_keys_outlast(
+        &self,
+        leader: usize,
+        crash: Crash,
+        count: i64,
+    ) -> String {
         let rule = "acknowledged writes stay (crates/raft/src/recovery/rejoin.rs)";
         self.hosts[leader].crash(crash).await;
         self.others(leader).for_each(|at| self.world.net.cut(leader, at));
@@ -55,11 +61,19 @@ impl SimCluster {
                 self.check(keys == count, rule, format!("{keys} keys of {count}"));
             }
         }
+        let mut outages = String::new();
+        for at in self.others(leader) {
+            let outage = self.hosts[at].call(|member, _| async move {
+                Ok(member.node().membership.outage().await.to_string())
+            });
+            outages.extend(outage.await);
+        }
         self.world.net.heal();
         self.hosts[leader].start().await;
         self.settled_leader().await;
         let keys = self.keys(leader, false).await;
         self.check(keys == Some(count), rule, format!("{keys:?} keys of {count}"));
+        outages
     }
 
     pub(crate) async fn replace_disk(&self, at: usize, replace: impl AsyncFnOnce(usize)) {

@@ -98,10 +98,10 @@ pub(crate) fn restored_disk_prevents_a_fast_failover(seed: u64) -> Vec<String> {
         throttle(restored);
         cluster.replace_disk(restored, async |at| cluster.hosts[at].restore(&copy)).await;
         sleep(500 * MS).await;
-        cluster.check_keys_outlast(leader, Crash::Kill, 1).await;
-        let advice = format!("Member m{leader} (a{leader}) must return");
-        let rule = "the log names the member that must return (docs/troubleshooting.md)";
-        cluster.check(cluster.world.log.text().contains(&advice), rule, "it does not");
+        let outages = cluster.check_keys_outlast(leader, Crash::Kill, 1).await;
+        let advice = format!("Member m{leader} must return");
+        let rule = "the notice names the member that must return (docs/troubleshooting.md)";
+        cluster.check(outages.contains(&advice), rule, outages);
     })
 }
 
