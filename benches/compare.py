@@ -565,7 +565,7 @@ def parse():
     mode(operate, keys=1_000_000, value_bytes=256, rest=5.0, etcdutl="etcdutl")
     mode(apis, keys=200_000, value_bytes=100, clients=64, seconds=5.0, pairs=3, warmup=2.0, settle=0.5,
          redis="", zookeeper="")
-    mode(features, small=10, large=2000, pairs=3, largest_pairs=1, rows="", redis="", zookeeper="")
+    mode(features, small=10, large=2000, pairs=1, largest_pairs=1, rows="", redis="", zookeeper="")
     modes.add_parser("picture", help="Draws the chart in docs/benchmarks.md from the tables there.")
     return parser.parse_args()
 

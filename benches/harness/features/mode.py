@@ -67,10 +67,12 @@ def features(bench: Bench) -> None:
     columns = ["feature", "peer", *(f"CPU ms, N = {size}" for size in sizes), "growth", "of it in the program, ms",
                f"wall ms, N = {sizes[0]}", f"wall ms, N = {sizes[-1]}"]
     rows = [_row(feature, runs, options.large) for feature, runs in results.items()]
+    runs_text = table.medians(options.pairs)
+    if options.largest_pairs != options.pairs:
+        runs_text += f", but {table.medians(options.largest_pairs)} at N = {sizes[-1]}"
     caption = bench.caption(
         f"One member, values of {VALUE_BYTES} bytes. CPU is that of the server and of a program such as quoratectl; its "
-        f"growth is from N = {options.large} to {sizes[-1]}; {table.medians(options.pairs)}, "
-        f"but {table.medians(options.largest_pairs)} at N = {sizes[-1]}")
+        f"growth is from N = {options.large} to {sizes[-1]}; {runs_text}")
     data = {feature.label: {size: asdict(cell) for size, cell in runs.items()} for feature, runs in results.items()}
     table.publish("features", caption, table.markdown(columns, rows), {"features": data}, options)
 
