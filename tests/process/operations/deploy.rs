@@ -62,8 +62,9 @@ async fn rules_and_dashboards_use_existing_metrics() {
     let is_for_people = |line: &str| line.starts_with('#') || line.contains("summary:");
     let rules: Vec<&str> = rules.lines().filter(|line| !is_for_people(line)).collect();
     let mut asked = metrics_in(&(expressions.join("\n") + &rules.join("\n")));
-    // Do not expect these metrics: the first two need TLS, and `quoratectl backup` writes the others.
+    // Do not expect these metrics: the first needs a notice, the next two TLS, and `quoratectl backup` writes the others.
     for name in [
+        "quorate_notices",
         "quorate_certificate_seconds_left",
         "quorate_certificate_reload_failures_total",
         "quorate_backup_last_success_timestamp_seconds",

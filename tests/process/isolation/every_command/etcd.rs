@@ -33,12 +33,13 @@ const EXEMPT: &str = "MemberAdd MemberRemove MemberUpdate MemberPromote Replace 
 /// RPCs whose requests have no field that adds to their cost.
 const EMPTY: &str = "LeaseLeases Status Hash HashKV Alarm Defragment Snapshot MemberList Outlook ListRateLimits \
                      ListAccessKeys AuthStatus AuthDisable UserList RoleList Health/List Features Flags RevisionAt \
-                     ReadLog ReadState Retention/List CopyStatus Describe Roster";
+                     ReadLog ReadState Retention/List CopyStatus Describe Roster Notices";
 
 /// RPCs whose first field is a name or a key. Their cases set that field to a value of the maximum size.
 const NAMED: &str = "SetRateLimit CreateAccessKey DeleteAccessKey Authenticate UserAdd UserGet UserChangePassword \
                      UserGrantRole UserRevokeRole UserDelete RoleAdd RoleGet RoleRevokePermission RoleDelete Unlock \
-                     Leader Check Retention/Set Retention/Delete Retention/Purge Retention/RevisionAt";
+                     Leader Check Retention/Set Retention/Delete Retention/Purge Retention/RevisionAt \
+                     RecordBackup";
 
 /// The size of the one large field of a request.
 const FIELD_BYTES: usize = REQUEST_BYTES_MAX_DEFAULT - 1024;
