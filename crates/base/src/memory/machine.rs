@@ -52,7 +52,13 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let dirs = dir.ancestors().take_while(|dir| dir.starts_with(mount_point));
         // Without a limit, cgroup v2 has the word `max`, which fails to parse.
         let paths = dirs.flat_map(|dir| files.iter().map(|file| dir.join(file)));
-        paths.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()
+        let visible = paths.filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
+        // cgroup v1 also reports the lowest limit of all ancestors, including those that a container cannot see.
+        let statistics = read(&dir.join("memory.stat")).unwrap_or_default();
+        let inherited = statistics
+            .lines()
+            .find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse().ok());
+        visible.chain(inherited).min()
     };
     mounts.lines().filter_map(limit_in).min()
 }
@@ -88,5 +94,17 @@ mod tests {
                       32 22 0:28 /docker/abc /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
         let files = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "700\n")];
         assert_eq!(limit(groups, mounts, &files), Some(700));
+    }
+
+    #[test]
+    fn limit_of_a_hidden_parent_counts_in_version_1() {
+        let mounts =
+            "32 22 0:28 /pods/one/main /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
+        let statistics = "rss 5\nhierarchical_memory_limit 600\nhierarchical_memsw_limit 400\n";
+        let files = [
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("/sys/fs/cgroup/memory/memory.stat", statistics),
+        ];
+        assert_eq!(limit("4:memory:/pods/one/main\n", mounts, &files), Some(600));
     }
 }
