@@ -25,7 +25,12 @@ const OPERATOR_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// Sets the line that `systemctl status` shows.
 pub(super) fn status(text: &str) {
-    notify(&format!("STATUS={text}"));
+    notify(&status_message(text));
+}
+
+/// The text may have the names of members. A line feed in one would begin another assignment.
+fn status_message(text: &str) -> String {
+    format!("STATUS={}", quorate_base::logging::escape_controls(text))
 }
 
 /// Reports what the start waits for, if it takes long. Never returns.
@@ -124,5 +129,10 @@ mod tests {
             assert_eq!(&text[..7], b"READY=1");
         }
         assert!(send(OsStr::new("/no/such/socket"), b"").is_err());
+    }
+
+    #[test]
+    fn status_is_one_line_without_control_characters() {
+        assert_eq!(status_message("a\x1b\nREADY=1"), r"STATUS=a\u001b\nREADY=1");
     }
 }

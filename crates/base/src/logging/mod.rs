@@ -23,6 +23,7 @@ mod date;
 mod journal;
 mod rotate;
 
+use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -199,21 +200,37 @@ where
         let level = level_word(*event.metadata().level());
         let ts = timestamp();
         let caller = Caller(event.metadata());
+        // JSON's encoder leaves DEL and the C1 controls, on which terminals act, too.
+        let rest = escape_controls(&fields.rest);
         match self.format {
             LogFormat::Json => {
                 write!(writer, "{{\"level\":\"{level}\",\"ts\":\"{ts}\",\"caller\":\"{caller}\"")?;
-                let message = Json(&fields.message);
-                writeln!(writer, ",\"msg\":{message}{}}}", fields.rest)
+                let message = Json(&fields.message).to_string();
+                writeln!(writer, ",\"msg\":{}{rest}}}", escape_controls(&message))
             }
             LogFormat::Console => {
-                write!(writer, "{ts}\t{level}\t{caller}\t{}", fields.message)?;
-                match fields.rest.strip_prefix(',') {
+                write!(writer, "{ts}\t{level}\t{caller}\t{}", escape_controls(&fields.message))?;
+                match rest.strip_prefix(',') {
                     Some(rest) => writeln!(writer, "\t{{{rest}}}"),
                     None => writeln!(writer),
                 }
             }
         }
     }
+}
+
+/// Replaces the control characters in `text` with JSON's escapes, so that it is one line, and safe on a terminal.
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    if !text.contains(char::is_control) {
+        return text.into();
+    }
+    let escape = |character: char| match character {
+        '\n' => "\\n".to_owned(),
+        '\t' => "\\t".to_owned(),
+        _ if character.is_control() => format!("\\u{:04x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    text.chars().map(escape).collect()
 }
 
 fn level_word(level: Level) -> &'static str {
@@ -476,6 +493,17 @@ mod tests {
         assert!(first.contains("Z\twarn\tlogging/mod.rs:"), "{first}");
         assert!(first.ends_with("\thm\t{\"slow\":1}"), "{first}");
         assert!(second.ends_with("\tplain"), "{second}");
+    }
+
+    /// Regression: the name of a member could forge lines, and control the terminal that showed the log.
+    #[test]
+    fn control_characters_are_escaped_in_both_formats() {
+        let name = "a\n\t\x1b[2J\x7f\u{9b}";
+        let escaped = r"a\n\t\u001b[2J\u007f\u009b";
+        for format in [LogFormat::Console, LogFormat::Json] {
+            let line = logged(LogLevel::Info, format, || tracing::warn!(name, "{name} has joined"));
+            assert_eq!(line.matches(escaped).count(), 2, "{line:?}");
+        }
     }
 
     #[test]
