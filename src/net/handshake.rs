@@ -21,7 +21,7 @@ use quorate_base::metrics::Metrics;
 use quorate_base::tls::{self, DetachedSocket, Reloadable};
 use quorate_grpc::CommonName;
 use quorate_tasks::{self as tasks, clock};
-use rustls::ServerConfig;
+use rustls::{PeerMisbehaved, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -178,7 +178,8 @@ async fn accept(
         permit = Arc::clone(&policy.handshakes).try_acquire_owned().map_err(io::Error::other)?;
     }
     let handshake = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, async {
-        let (established, holder) = DetachedSocket::secure(policy.tls_config.get(), stream).await?;
+        let secured = DetachedSocket::secure(policy.tls_config.get(), stream).await;
+        let (established, holder) = secured.map_err(explain_server_name)?;
         if let Some(holder) = holder.as_ref().filter(|_| policy.verify_client_san) {
             tls::verify_address(holder, from.ip()).await.map_err(io::Error::other)?;
         }
@@ -195,6 +196,17 @@ async fn accept(
     let Some(Ok(begun)) = begun else { return Err(io::ErrorKind::UnexpectedEof.into()) };
     let user = name.filter(|name| policy.has_user_names && !name.is_empty()).map(CommonName);
     Ok((begun?, user))
+}
+
+/// Gives the cause and the remedy if rustls has refused the server name. Go accepts any, but rustls has no such option.
+fn explain_server_name(error: io::Error) -> io::Error {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    if cause != Some(&PeerMisbehaved::ServerNameMustContainOneHostName.into()) {
+        return error;
+    }
+    let text = "the server name (SNI) that the client has sent is not a host name. If it has a port, as in gRPC's \
+                ssl_target_name_override=HOST:2379, remove that";
+    io::Error::new(error.kind(), text)
 }
 
 /// Whether the client starts a TLS handshake, judging by its first byte. No other protocol served here starts with that

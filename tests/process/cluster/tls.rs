@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_tasks::clock;
-use rustls::ClientConfig;
+use rustls::{ClientConfig, ClientConnection};
 use support::certificates::{Authority, channel, client_of, connect};
 use support::client::{get, kv, put};
 use support::ctl::{command_line, ctl, stdout, try_ctl};
@@ -249,4 +249,21 @@ fn other_flags_take_precedence_over_a_tls_directory() {
 
     let servers = start(&[addresses("b")], &[dir, "--client-cert-auth=false".to_owned()]);
     ctl(servers[0].endpoint(), &format!("get k --tls-dir={own}"));
+}
+
+#[tokio::test]
+async fn log_explains_a_server_name_with_a_port() {
+    let authority = with_certificates();
+    let servers = start(&[addresses("a")], &authority.flags(KUBEADM));
+    // rustls sends no such name, so the colon is put into its first message afterwards.
+    let name = "localhost-2379";
+    let client = ClientConnection::new(authority.client(None).into(), name.try_into().unwrap());
+    let mut hello = Vec::new();
+    client.unwrap().write_tls(&mut hello).unwrap();
+    let at = memchr::memmem::find(&hello, name.as_bytes()).unwrap();
+    hello[at..at + name.len()].copy_from_slice(b"localhost:2379");
+    let address = servers[0].endpoint().trim_start_matches("https://");
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(&hello).await.unwrap();
+    servers[0].until_line("ssl_target_name_override=HOST:2379", TIMEOUT).await;
 }
