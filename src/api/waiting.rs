@@ -16,6 +16,7 @@ use quorate_base::config::{ClusterState, Config, Url};
 use quorate_base::data_dir::names::{PREPARED_RESTORE, UNFINISHED_RESTORE};
 use quorate_base::data_dir::{self, Contents};
 use quorate_base::identity::Identity;
+use quorate_base::memory::{self, Account, ProcessMemory};
 use quorate_base::metrics::Metrics;
 use quorate_grpc::{self as grpc, Body, Call, Code, CommonName, PREFIX_BYTES, Status};
 use quorate_member::Error;
@@ -30,7 +31,8 @@ use quorate_tasks::clock;
 use super::http as plain;
 use crate::notices;
 
-const REQUEST_BYTES_MAX: usize = 64 * 1024;
+/// The maximum size of a request's body.
+pub(crate) const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 /// The member asks all introduced URLs at once, several times a second.
 const INTRODUCED_URLS_MAX: usize = 64;
@@ -38,6 +40,8 @@ const INTRODUCED_URLS_MAX: usize = 64;
 /// The API of a member that belongs to no cluster yet.
 pub(crate) struct WaitingApi {
     pub(crate) waiting: Arc<Waiting>,
+    /// The memory for clients, until the member serves them.
+    pub(crate) account: Arc<Account>,
     /// The member's identity in the cluster that its settings describe, and the members of that cluster.
     identity: Identity,
     members: Vec<Member>,
@@ -69,8 +73,16 @@ impl WaitingApi {
             peer_ur_ls: member.peer_urls.iter().map(Url::to_string).collect(),
             ..Member::default()
         });
+        let account = Account::new(
+            usize::try_from(config.client_memory_bytes).ok().filter(|bytes| *bytes > 0),
+            ProcessMemory::new(Some(memory::memory_bytes() as u64)),
+            // The ports limit their descriptors themselves.
+            u32::MAX.into(),
+            Arc::default(),
+        );
         WaitingApi {
             waiting,
+            account,
             identity,
             members: members.collect(),
             data_dir: config.data_dir.clone(),
@@ -219,14 +231,16 @@ impl WaitingApi {
 
 /// Reads a small request that is not compressed, and returns it without its prefix.
 async fn receive(body: Incoming) -> Result<Bytes, Status> {
-    let bytes = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map(|body| body.to_bytes());
-    match bytes {
-        Ok(bytes) if bytes.len() >= PREFIX_BYTES && bytes[0] == 0 => {
-            Ok(bytes.slice(PREFIX_BYTES..))
-        }
-        _ => Err(Status::new(
-            Code::InvalidArgument,
-            "the request is incomplete, compressed or too large",
-        )),
+    let invalid =
+        || Status::new(Code::InvalidArgument, "the request is incomplete, compressed or too large");
+    let mut body = Limited::new(body, REQUEST_BYTES_MAX);
+    // Copy each frame, because even a tiny one keeps a whole buffer of the connection alive.
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame.map_err(|_| invalid())?.into_data().unwrap_or_default());
     }
+    if bytes.len() < PREFIX_BYTES || bytes[0] != 0 {
+        return Err(invalid());
+    }
+    Ok(Bytes::from(bytes).slice(PREFIX_BYTES..))
 }

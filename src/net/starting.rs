@@ -13,19 +13,19 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::TokioIo;
+use quorate_base::memory::{ClientKind, Consumer};
 use quorate_base::tls::DetachedSocket;
-use quorate_raft::Waiting;
 use quorate_tasks as tasks;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::accept::accept_all;
-use super::connection;
 use super::handshake::TlsAcceptor;
 use super::listen::Listener;
+use super::{connection, early};
 use crate::api::http as plain;
+use crate::api::waiting::WaitingApi;
 
 /// The time limit of a connection, which serves a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,10 +37,10 @@ const LAST_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn serve(
     listeners: &[Listener],
     tls_acceptor: Option<&Arc<TlsAcceptor>>,
-    waiting: &Arc<Waiting>,
+    api: &Arc<WaitingApi>,
 ) -> oneshot::Sender<()> {
     let (stop, stopped) = oneshot::channel();
-    if let Err(error) = start(listeners, tls_acceptor.cloned(), Arc::clone(waiting), stopped) {
+    if let Err(error) = start(listeners, tls_acceptor.cloned(), Arc::clone(api), stopped) {
         tracing::error!(%error, "cannot respond to health checks before the member has started");
     }
     stop
@@ -51,7 +51,7 @@ pub(crate) fn serve(
 fn start(
     listeners: &[Listener],
     tls_acceptor: Option<Arc<TlsAcceptor>>,
-    waiting: Arc<Waiting>,
+    api: Arc<WaitingApi>,
     stopped: oneshot::Receiver<()>,
 ) -> io::Result<()> {
     let listeners = listeners.iter().map(Listener::try_clone).collect::<io::Result<Vec<_>>>()?;
@@ -75,7 +75,7 @@ fn start(
             // Dropping the runtime closes the connections that are still open.
             tokio::select! {
                 () = accepting => {}
-                () = respond_all(arrivals, &waiting) => {}
+                () = respond_all(arrivals, &api) => {}
             }
         });
     });
@@ -84,13 +84,16 @@ fn start(
 
 async fn respond_all(
     mut arrivals: mpsc::UnboundedReceiver<(DetachedSocket, SocketAddr)>,
-    waiting: &Waiting,
+    api: &WaitingApi,
 ) {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            Some((arrival, _)) = arrivals.recv() => {
-                connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, respond(arrival, waiting.reason())));
+            Some((arrival, from)) = arrivals.recv() => {
+                let Some(memory) = Consumer::admit(&api.account, ClientKind::Metrics, from) else { continue };
+                let waits_for = api.waiting.reason();
+                let served = async move { early::until_evicted(&memory, respond(arrival, waits_for)).await };
+                connections.push(tokio::time::timeout(CONNECTION_TIMEOUT, served));
             }
             Some(_) = connections.next() => {}
             else => return,
@@ -115,8 +118,7 @@ async fn respond(arrival: DetachedSocket, waits_for: Option<Arc<str>>) {
             Ok::<_, Infallible>(response)
         }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().keep_alive(false).header_read_timeout(None);
+    let builder = early::builder();
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let ended = tokio::select! {
         biased;

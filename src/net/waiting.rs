@@ -17,18 +17,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_base::memory::{Charge, ClientKind, Consumer};
 use quorate_tasks::{self as tasks, clock};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::accept::{Connection, Dispatcher, accept_clients};
+use super::early;
 use super::handshake::{PREFACE, TlsAcceptor};
 use super::listen::{Listener, Listeners, Protocol};
 use crate::api::http::Port;
-use crate::api::waiting::WaitingApi;
+use crate::api::waiting::{REQUEST_BYTES_MAX, WaitingApi};
 
 /// A client that has sent no request within this time is taken to wait for the server.
 const REQUEST_WAIT: Duration = Duration::from_secs(5);
@@ -44,6 +45,9 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long the calls of a connection may take to end once the member no longer waits.
 const LAST_CALLS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The most memory that a request in progress can take.
+const CALL_BYTES: usize = REQUEST_BYTES_MAX + early::HEADER_LIST_BYTES_MAX as usize;
 
 /// The dispatcher, once the member serves clients.
 type Successor = watch::Receiver<Option<Arc<Dispatcher>>>;
@@ -126,6 +130,9 @@ async fn serve_ports(
 
 /// Responds on `connection`, or holds it for the worker threads.
 async fn serve(mut connection: Connection, api: &Arc<WaitingApi>, successor: &Successor) {
+    let Some(memory) = Consumer::admit(&api.account, ClientKind::Etcd, connection.from) else {
+        return;
+    };
     let answerable = async {
         if !sends_request(&mut connection).await? {
             std::future::pending::<()>().await;
@@ -142,7 +149,7 @@ async fn serve(mut connection: Connection, api: &Arc<WaitingApi>, successor: &Su
         }
         answerable = answerable => {
             if answerable.is_ok() {
-                respond(connection, api).await;
+                early::until_evicted(&memory, respond(connection, api, &memory)).await;
             }
         }
     }
@@ -180,16 +187,19 @@ fn has_request(bytes: &[u8]) -> bool {
 }
 
 /// Serves requests until the member no longer waits.
-async fn respond(connection: Connection, api: &Arc<WaitingApi>) {
+async fn respond(connection: Connection, api: &Arc<WaitingApi>, memory: &Consumer) {
     let Connection { arrival, user, .. } = connection;
     let Ok(socket) = arrival.attach() else { return };
     let service = service_fn(|request| {
         let api = Arc::clone(api);
         let user = user.clone();
-        async move { Ok::<_, Infallible>(api.handle(request, user).await) }
+        let memory = memory.clone();
+        async move {
+            let _call = Charge::holding(&memory, CALL_BYTES);
+            Ok::<_, Infallible>(api.handle(request, user).await)
+        }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().keep_alive(false).header_read_timeout(None);
+    let mut builder = early::builder();
     // Pings end the calls of a client whose machine has gone, and with them any permission to form a cluster.
     builder
         .http2()

@@ -217,7 +217,7 @@ impl Server {
         ));
         let cell = MemberCell::default();
         Observer::spawn(&config, &metrics, &api.waiting, &cell);
-        let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref(), &api.waiting);
+        let starting = starting::serve(&listeners.metrics, tls_acceptor.as_ref(), &api);
         let waiting_ports = WaitingPorts::serve(&listeners, tls_acceptor.clone(), Arc::clone(&api));
         let waiting_ports = waiting_ports.map_err(ServerError::Runtime)?;
         let data_dir = match data_dir.map_err(BootError::Files) {

@@ -14,9 +14,10 @@ use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchRequ
 use quorate_zookeeper::{Read, Request};
 use serde_json::{Value, json};
 use support::client::{channel, get, kv, metric, put};
+use support::ctl::ctl;
 use support::dynamodb::{self, DynamoDb};
 use support::redis::{self, Redis};
-use support::server::{Launch, Server, program_under_test};
+use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use support::wait::until_true;
 use support::watch::{self, Watch};
 use support::zookeeper::{self, ZooKeeper, create, exists, get_data, set_data};
@@ -387,4 +388,61 @@ async fn idle_clients_leave_file_descriptors_to_other_apis() {
         metric(member.endpoint(), "quorate_clients_refused_total").await as usize >= refused + 20
     );
     assert_eq!(Redis::to(&member).await.call("ping").await, "+PONG");
+}
+
+fn http2_frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// Begins `count` calls of `Introduce` with 15 KB of headers each, and sends no body. Returns once the member has read
+/// them, or has closed the connection.
+async fn begin_introductions(address: &str, count: u32) -> TcpStream {
+    let [headers, settings, ping] = [1, 4, 6];
+    let end_headers = 4;
+    let field = |name: &str, value: &str| {
+        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
+    };
+    let fields = [
+        field(":method", "POST"),
+        field(":scheme", "http"),
+        field(":authority", address),
+        field(":path", "/quorate.operate.Membership/Introduce"),
+        field("content-type", "application/grpc"),
+        field("padding", &"x".repeat(120)).repeat(95),
+    ];
+    let mut bytes =
+        [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &http2_frame(settings, 0, 0, b"")].concat();
+    for call in 0..count {
+        bytes.extend(http2_frame(headers, end_headers, 2 * call + 1, &fields.concat()));
+    }
+    bytes.extend(http2_frame(ping, 0, 0, b"all read"));
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    // Fails if the member has closed the connection.
+    socket.write_all(&bytes).await.ok();
+    let mut received = Vec::new();
+    while memchr::memmem::find(&received, b"all read").is_none()
+        && matches!(socket.read_buf(&mut received).await, Ok(1..))
+    {}
+    socket
+}
+
+/// Regression: a member that waited for its cluster had no bound for its clients.
+#[tokio::test]
+#[ignore = "slow"]
+async fn waiting_member_bounds_unfinished_calls() {
+    let all = [MemberAddresses::free("a")];
+    let flags = [FLAGS[0], "--quorate-self-repair"];
+    let mut member = Server::spawn(&program_under_test(), &all[0], &all, &flags);
+    member.until_line("this member has no data, and waits", TIMEOUT).await;
+    let before = member.memory_bytes("VmHWM").unwrap();
+    let address = member.endpoint().trim_start_matches("http://");
+    let mut sockets = Vec::new();
+    for _ in 0..4 {
+        sockets.extend(join_all((0..50).map(|_| begin_introductions(address, 32))).await);
+    }
+    let grown_mib = (member.memory_bytes("VmHWM").unwrap() - before) >> 20;
+    assert!(grown_mib < 64, "the member has grown by {grown_mib} MiB");
+    ctl(member.endpoint(), "member init");
+    member.until_ready().await;
 }
