@@ -30,6 +30,10 @@
 //! - `calendar`: timestamps as text
 //! - `local`: files that commands write
 
+// First, because its macros are visible only to the modules after it.
+#[macro_use]
+mod terminal;
+
 mod backup;
 mod calendar;
 mod client;
@@ -53,7 +57,6 @@ mod snapshot;
 #[cfg_attr(not(target_os = "linux"), path = "supervisor/unsupported.rs")]
 mod supervisor;
 mod sync;
-mod terminal;
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -74,7 +77,7 @@ use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::keys::message::{MessageArgs, WithMessage};
 use crate::migrate::keys::mirror;
-use crate::terminal::paint;
+use crate::terminal::escaping::Escaping;
 
 /// The command-line client for Quorate and etcd.
 #[derive(Debug, Parser)]
@@ -257,6 +260,12 @@ pub fn main() -> ExitCode {
     if parsed.is_err() {
         restore::destination::mark_if_restore(&Vec::from_iter(std::env::args_os()));
     }
+    let mut out: Box<dyn Write> = match &parsed {
+        Ok(Some(cli)) if io::stdout().is_terminal() && !cli.verb.paints() => {
+            Box::new(Escaping::new(out))
+        }
+        _ => Box::new(out),
+    };
     let result = parsed.and_then(|cli| cli.map_or(Ok(()), |cli| run(cli, &mut out)));
     let result = result.and_then(|()| Ok(out.flush()?));
     match result {
@@ -265,12 +274,7 @@ pub fn main() -> ExitCode {
             // Flush even if the command failed, so that the output it wrote before the failure is not lost.
             let flushed = out.flush();
             if !error.is_silent() && flushed.is_ok() {
-                let text = error.to_string();
-                let is_terminal = io::stderr().is_terminal();
-                eprintln!(
-                    "Error: {}",
-                    if is_terminal { paint::harmless(text.as_bytes()) } else { text }
-                );
+                eprintln!("Error: {error}");
                 if let Some(hint) = error.hint() {
                     eprintln!("{hint}");
                 }
@@ -355,6 +359,23 @@ fn run(cli: Cli, out: &mut dyn Write) -> Result<(), Error> {
 }
 
 impl Verb {
+    /// Whether the command prints colours. It then has to escape the text of users itself.
+    fn paints(&self) -> bool {
+        matches!(
+            self,
+            Verb::Ls(_)
+                | Verb::Tree(_)
+                | Verb::Edit(_)
+                | Verb::Diff(_)
+                | Verb::History(_)
+                | Verb::Rollback(_)
+                | Verb::Undo(_)
+                | Verb::Copy(_)
+                | Verb::Import(_)
+                | Verb::Top(_)
+        )
+    }
+
     /// The flag `--message`, if the command has it.
     fn message(&self) -> Option<&MessageArgs> {
         match self {

@@ -10,6 +10,7 @@ mod ctl;
 mod debug;
 mod demo;
 mod deploy;
+mod escaping;
 mod history;
 mod machine;
 mod manual;

@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb::{AuthRoleListResponse, AuthStatusResponse, Auth
 
 use super::output::AuthOutput;
 use crate::client::range::prefix_end;
+use crate::terminal::paint;
 
 pub(super) fn write(out: &mut dyn Write, output: &AuthOutput<'_>) -> io::Result<()> {
     match output {
@@ -15,11 +16,11 @@ pub(super) fn write(out: &mut dyn Write, output: &AuthOutput<'_>) -> io::Result<
         AuthOutput::Role(name, response) => role(out, name, &response.perm),
         AuthOutput::Roles(AuthRoleListResponse { roles: names, .. })
         | AuthOutput::Users(AuthUserListResponse { users: names, .. }) => {
-            names.iter().try_for_each(|name| writeln!(out, "{name}"))
+            names.iter().try_for_each(|name| writeln!(out, "{}", paint::name(name)))
         }
         AuthOutput::User(name, response) => {
-            write!(out, "User: {name}\nRoles:")?;
-            response.roles.iter().try_for_each(|role| write!(out, " {role}"))?;
+            write!(out, "User: {}\nRoles:", paint::name(name))?;
+            response.roles.iter().try_for_each(|role| write!(out, " {}", paint::name(role)))?;
             writeln!(out)
         }
         AuthOutput::Status(AuthStatusResponse { enabled, auth_revision, .. }) => {
@@ -29,7 +30,7 @@ pub(super) fn write(out: &mut dyn Write, output: &AuthOutput<'_>) -> io::Result<
 }
 
 fn role(out: &mut dyn Write, name: &str, permissions: &[Permission]) -> io::Result<()> {
-    writeln!(out, "Role {name}")?;
+    writeln!(out, "Role {}", paint::name(name))?;
     for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         writeln!(out, "{title}")?;
         if name == "root" && permissions.is_empty() {

@@ -6,6 +6,7 @@ use quorate_proto::mvccpb::event::EventType;
 
 use super::output::{EndpointHash, EndpointHealth, EndpointStatus};
 use crate::go;
+use crate::terminal::paint;
 
 /// The name of an event's type; a number if it is unknown.
 pub(crate) fn event_type(event: &Event) -> String {
@@ -78,9 +79,9 @@ pub(super) fn member_row(member: &Member) -> Vec<String> {
     vec![
         format!("{:x}", member.id),
         if member.name.is_empty() { "unstarted" } else { "started" }.to_owned(),
-        member.name.clone(),
-        member.peer_ur_ls.join(","),
-        member.client_ur_ls.join(","),
+        paint::name(&member.name),
+        paint::name(&member.peer_ur_ls.join(",")),
+        paint::name(&member.client_ur_ls.join(",")),
         member.is_learner.to_string(),
     ]
 }

@@ -57,6 +57,11 @@ pub(crate) fn readable(bytes: &[u8]) -> String {
     }
 }
 
+/// A name in output that scripts get exactly as from etcdctl. On a terminal it is [`readable`], and so stays on its line.
+pub(crate) fn name(text: &str) -> String {
+    if io::stdout().is_terminal() { readable(text.as_bytes()) } else { text.to_owned() }
+}
+
 /// Like [`readable`], but for text that may have several lines. Line ends and tabs are kept, and so is every character
 /// that is not a control character.
 pub(crate) fn harmless(bytes: &[u8]) -> String {

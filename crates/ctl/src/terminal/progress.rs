@@ -4,6 +4,8 @@ use std::io::{self, IsTerminal};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::paint::harmless;
+
 /// A progress bar that counts bytes, hidden unless standard error is a terminal.
 pub(crate) fn byte_bar() -> ProgressBar {
     if !io::stderr().is_terminal() {
@@ -35,7 +37,7 @@ impl StatusLine {
     /// Replaces the text. `text` is called only if the line is shown.
     pub(crate) fn report(&self, text: impl FnOnce() -> String) {
         if self.is_shown() {
-            self.0.set_message(text());
+            self.0.set_message(harmless(text().as_bytes()));
             self.0.tick();
         }
     }
