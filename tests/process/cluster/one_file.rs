@@ -116,6 +116,22 @@ impl Machines {
         }
     }
 
+    /// Like [`Machines::start`], for a member that the others cannot call, because its peer port is closed.
+    async fn start_unreachable(&mut self, machine: char, list: &str) {
+        self.start(&machine.to_string(), list).await;
+        self.member(machine).kill().await;
+        let initial =
+            list.chars().map(|it| format!("{}{it}={}", self.net, self.url(it, self.peer_port)));
+        let closed = [
+            format!("--initial-cluster={}", Vec::from_iter(initial).join(",")),
+            format!("--initial-advertise-peer-urls={}", self.url(machine, self.peer_port)),
+            format!("--listen-peer-urls={}", self.url(machine, free_port())),
+        ];
+        let flags = [&self.member(machine).launched().extra[..], &closed].concat();
+        self.member(machine).restart_with(&flags);
+        self.member(machine).until_line(WAITS, TIMEOUT).await;
+    }
+
     /// Stops the member of `machine`, and deletes its data.
     async fn wipe(&mut self, machine: char) {
         self.member(machine).kill().await;
@@ -416,6 +432,10 @@ async fn apply_changes_nothing_that_is_unconfirmed_or_unsafe() {
     }
     let plan = machines.apply("1", "124", "--dry-run").unwrap();
     assert_eq!(plan, format!("1. replace {} with {}\n", machines.hosts("3"), machines.hosts("4")));
+    for list in ["1", "14"] {
+        let plan = machines.apply("1", list, "--dry-run").unwrap();
+        assert!(plan.contains("will tolerate no failure"), "{plan}");
+    }
     assert_eq!(machines.voters("1"), "123");
 
     // Every member passes the expected members on to the leader.
@@ -563,4 +583,38 @@ async fn top_shows_waiting_members_and_an_outdated_list() {
         machines.member(machine).until_ready().await;
     }
     until_no_notice(machines.member('1')).await;
+}
+
+/// Regression: the command added the member again, and waited a minute for it, although it had exited.
+#[tokio::test]
+#[ignore = "slow"]
+async fn apply_stops_if_another_removes_its_new_member() {
+    let mut machines = Machines::formed("123").await;
+    machines.start_unreachable('4', "124").await;
+    let endpoints = machines.endpoints("1");
+    let line = format!("member apply {} --yes --allow-removal", machines.hosts("124"));
+    let first = command_line(&endpoints, &line)
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let count = || ctl(&endpoints, "member list").lines().count();
+    until_true("the new member is added", async || count() == 4).await;
+    machines.apply("1", "123", "--yes --allow-removal").unwrap();
+    let error = String::from_utf8(first.wait_with_output().unwrap().stderr).unwrap();
+    assert!(error.contains("another command has removed the new member"), "{error}");
+    assert_eq!(count(), 3);
+}
+
+/// Regression: the command reported a cluster of three, although one of them had no leader.
+#[tokio::test]
+#[ignore = "slow"]
+async fn init_names_a_member_that_the_others_cannot_reach() {
+    let mut machines = Machines::new();
+    machines.start("12", "123").await;
+    machines.start_unreachable('3', "123").await;
+    let third = machines.endpoints("3");
+    machines.assert_init_fails("123", &format!("{third} has not joined"));
+    let repeated = try_ctl(&machines.endpoints("123"), "member init").unwrap();
+    assert!(repeated.contains(&format!("{third} does not serve")), "{repeated}");
 }

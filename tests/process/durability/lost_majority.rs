@@ -174,7 +174,8 @@ async fn running_member_continues_alone_for_root() {
         ctl(&endpoint, line);
     }
     let as_root = |line: &str| format!("--user=root:secret {line}");
-    assert_fails(&endpoint, &as_root(CONTINUE), "has a leader");
+    let refusal = assert_fails(&endpoint, &as_root(CONTINUE), "has a leader");
+    assert!(!refusal.contains("flag"), "{refusal}");
     cluster.members[1].kill().await;
 
     assert_fails(&endpoint, CONTINUE, "user name is empty");

@@ -27,6 +27,7 @@ use crate::error::{Error, at};
 use crate::flags::GlobalFlags;
 use crate::local;
 use crate::print::Format;
+use crate::terminal::paint::readable;
 
 /// Interval at which the command looks for members that are starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -93,18 +94,20 @@ async fn form(flags: &GlobalFlags) -> Result<Outcome, Error> {
     };
     permit_all(&contacts, &waiting[0], flags).await?;
     // A member also responds if it is kept out, because a cluster that it does not list calls it.
-    let endpoints = contacts.iter().map(|contact| contact.endpoint.clone()).collect();
-    if let Err(error) = list_members(endpoints, flags).await
-        && error.is_late()
-    {
-        return Err(Error::General(
-            "the new cluster does not serve; see the logs of its members".to_owned(),
-        ));
-    }
+    let confirm = async |Contact { endpoint, .. }: &Contact| {
+        let listed = list_members(vec![endpoint.clone()], flags).await;
+        if listed.is_err_and(|error| error.is_late()) {
+            let text =
+                format!("the member at {endpoint} does not serve in the new cluster; see its log");
+            return Err(Error::General(text));
+        }
+        Ok(())
+    };
+    try_join_all(contacts.iter().map(confirm)).await?;
     let names = Vec::from_iter(waiting[0].members.iter().map(|member| member.name.as_str()));
     Ok(Outcome {
         has_changed: true,
-        message: format!("Formed a new cluster of {}", names.join(", ")),
+        message: format!("Formed a new cluster of {}", readable(names.join(", ").as_bytes())),
     })
 }
 
@@ -126,8 +129,9 @@ fn check_waiting(waiting: &[(&str, &WaitingMember)]) -> Result<(), Error> {
     if let Some((endpoint, member)) = waiting.iter().find(|(_, it)| !it.init_obstacle.is_empty()) {
         return Err(Error::Hinted {
             text: format!("no cluster was formed, because of the member at {endpoint}: {}", member.init_obstacle),
-            hint: "If the cluster has lost its data, restore a backup: quoratectl backup restore. To begin again without \
-                   any data, first move what is left out of the data directories."
+            hint: "If the members were reset, stop them, and bring their data back: quoratectl member reset --undo. If it is \
+                   lost, restore a backup: quoratectl backup restore. To begin again without any data, \
+                   first move what is left out of the data directories."
                 .to_owned(),
         });
     }
@@ -250,18 +254,19 @@ async fn confirm_running(
         let urls = own_entry(waiting).peer_ur_ls;
         members.as_ref().is_some_and(|members| members.iter().all(|it| it.peer_ur_ls != urls))
     };
-    match waiting_among(contacts, found).find(|(_, waiting)| is_outside(waiting)) {
-        None => Ok(Outcome {
-            has_changed: false,
-            message: "The cluster is already running; nothing was changed".to_owned(),
-        }),
-        Some((endpoint, _)) => {
-            let hint = format!(
-                "To add the member that waits at {endpoint}, run: quoratectl member apply HOST,..."
-            );
-            Err(Error::Hinted { text, hint })
+    if let Some((endpoint, _)) = waiting_among(contacts, found).find(|(_, it)| is_outside(it)) {
+        let hint = format!(
+            "To add the member that waits at {endpoint}, run: quoratectl member apply HOST,..."
+        );
+        return Err(Error::Hinted { text, hint });
+    }
+    for (Contact { endpoint, .. }, found) in contacts.iter().zip(found) {
+        if let Found::Waiting(WaitingMember { reason, .. }) | Found::Silent(reason) = found {
+            eprintln!("Warning: the member at {endpoint} does not serve: {reason}");
         }
     }
+    let message = "The cluster is already running; nothing was changed".to_owned();
+    Ok(Outcome { has_changed: false, message })
 }
 
 /// Creates the permission file in `data_dir`. Waits up to `timeout` for the member to create that directory, so that

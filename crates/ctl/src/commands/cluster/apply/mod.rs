@@ -22,12 +22,13 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use self::cluster::Cluster;
-use self::plan::{Obstacle, Progress, Step, check_removal, label};
+use self::plan::{Obstacle, Progress, Step, check_removal, label, name_of};
 use crate::client::{now, with_password};
 use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
 use crate::terminal;
+use crate::terminal::paint::{counted, readable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -39,6 +40,9 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The same for how long there may be no leader, or no response of a new member.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// With fewer voters, the majority needs each of them.
+const TOLERANT_VOTERS_MIN: usize = 3;
 
 /// Arguments of `member apply`.
 #[derive(Args, Clone, Debug)]
@@ -66,13 +70,21 @@ pub(super) async fn run(
     let is_json = Format::parse(&flags.write_out)?.is_json()?;
     let hosts = hosts::parse_list(&args.hosts.join(",")).map_err(Error::BadArgs)?;
     let mut cluster = Cluster::new(hosts, with_password(flags)?)?;
-    let (mut members, steps) = make_plan(&mut cluster, flags.command_timeout).await?;
+    let Plan { mut members, steps, voter_count } =
+        make_plan(&mut cluster, flags.command_timeout).await?;
     let mut stderr = std::io::stderr();
     let text: &mut dyn Write = if is_json { &mut stderr } else { out };
     for (number, step) in (1..).zip(&steps) {
         writeln!(text, "{number}. {step}")?;
     }
     text.flush()?;
+    if !steps.is_empty() && voter_count < TOLERANT_VOTERS_MIN {
+        eprintln!(
+            "Warning: with {}, the cluster will tolerate no failure. It accepts no writes while a voter is down or \
+             restarts",
+            counted(voter_count, "voter")
+        );
+    }
     let changes = !steps.is_empty() && !args.dry_run;
     if changes {
         confirm(args, &steps)?;
@@ -85,15 +97,16 @@ pub(super) async fn run(
         }
     }
     let mut voters =
-        Vec::from_iter(members.iter().filter(|it| it.role() == Role::Voter).map(label));
+        Vec::from_iter(members.iter().filter(|it| it.role() == Role::Voter).map(name_of));
     voters.sort();
+    let shown = readable(voters.join(", ").as_bytes());
     if is_json {
         let steps = Vec::from_iter(steps.iter().map(to_json));
         writeln!(out, "{}", json!({ "changed": changes, "steps": steps, "voters": voters }))?;
     } else if changes {
-        writeln!(out, "The voters are {}", voters.join(", "))?;
+        writeln!(out, "The voters are {shown}")?;
     } else if steps.is_empty() {
-        writeln!(out, "The voters are already {}; nothing was changed", voters.join(", "))?;
+        writeln!(out, "The voters are already {shown}; nothing was changed")?;
     }
     if !args.dry_run {
         warn_of_absent(&cluster, &members).await;
@@ -119,16 +132,22 @@ async fn warn_of_absent(cluster: &Cluster, members: &[RosterMember]) {
     }
 }
 
-/// Returns the current members and the plan. Waits up to `patience` for hosts that are still starting.
-async fn make_plan(
-    cluster: &mut Cluster,
-    patience: Duration,
-) -> Result<(Vec<RosterMember>, Vec<Step>), Error> {
+struct Plan {
+    /// The members before the first step.
+    members: Vec<RosterMember>,
+    steps: Vec<Step>,
+    /// The number of voters after the last step.
+    voter_count: usize,
+}
+
+/// Waits up to `patience` for hosts that are still starting.
+async fn make_plan(cluster: &mut Cluster, patience: Duration) -> Result<Plan, Error> {
     let deadline = now() + patience;
     loop {
         let planned = cluster.survey().await.and_then(|survey| {
             let steps = plan::plan(&survey.hosts, &survey.members)?;
-            Ok((survey.members, steps))
+            let voter_count = plan::voter_count(&survey.hosts, &survey.members)?;
+            Ok(Plan { members: survey.members, steps, voter_count })
         });
         match planned {
             Ok(planned) => return Ok(planned),
@@ -160,25 +179,25 @@ async fn perform(
     before: &[RosterMember],
     patience: Duration,
 ) -> Result<Vec<RosterMember>, Error> {
-    let stopped = |cause: &str| {
-        Error::Hinted {
-        text: format!("cannot {step}: {cause}"),
-        hint: "The steps before it are done. Check `quoratectl top`, and repeat the command to continue. To take back a \
-               member that is still joining, apply a list without it.".to_owned(),
-    }
-    };
+    let stopped = |cause: &str| stopped_at(step, cause);
     let begun = now();
     let mut advanced_at = begun;
     let mut refused_at = None;
     let mut shown = String::new();
+    let mut has_added = false;
     loop {
         let members = cluster.members().await;
         let progress = members.as_ref().map(|members| (step.progress(before, members), members));
+        has_added |= matches!(progress, Some((Progress::Underway, _)));
         let state = match progress {
             None => "no member responds as the leader".to_owned(),
             Some((Progress::Done, members)) => return Ok(members.clone()),
             Some((Progress::Overtaken, _)) => {
                 return Err(stopped("the members have changed since the plan was made"));
+            }
+            // Somebody wants it out, and a removed member exits. Adding it again would leave a learner that never starts.
+            Some((Progress::NotBegun, _)) if has_added => {
+                return Err(stopped("another command has removed the new member"));
             }
             // A large store can take hours, so there is no limit while the new members respond.
             Some((Progress::Underway, members))
@@ -191,6 +210,7 @@ async fn perform(
             // A failure may also hide a success, so the next round looks at the members again.
             Some((Progress::NotBegun, members)) => match begin(cluster, step, members).await {
                 Ok(()) => {
+                    has_added = !step.joining_hosts().is_empty();
                     advanced_at = now();
                     continue;
                 }
@@ -215,6 +235,12 @@ async fn perform(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+fn stopped_at(step: &Step, cause: &str) -> Error {
+    let hint = "The steps before it are done. Check `quoratectl top`, and repeat the command to continue. To take back a \
+                member that is still joining, apply a list without it.";
+    Error::Hinted { text: format!("cannot {step}: {cause}"), hint: hint.to_owned() }
 }
 
 /// Asks the leader for `step`. Returns why that has failed.
@@ -259,7 +285,7 @@ async fn explain_joining(
 }
 
 fn to_json(step: &Step) -> Value {
-    let about = |action: &str, member: &RosterMember| json!({ "action": action, "member": label(member), "id": format!("{:x}", member.id) });
+    let about = |action: &str, member: &RosterMember| json!({ "action": action, "member": name_of(member), "id": format!("{:x}", member.id) });
     match step {
         Step::Finish(hosts) => json!({ "action": "wait", "hosts": hosts }),
         Step::Add(new) => json!({ "action": "add", "host": new.host }),

@@ -13,6 +13,7 @@ use quorate_proto::quorate::operate::RosterMember;
 use quorate_proto::quorate::operate::roster_member::Role;
 
 use crate::commands::cluster::contact::{Found, host_of, own_entry};
+use crate::terminal::paint::readable;
 
 /// A host of the list, and what responds there.
 #[derive(Debug, Clone)]
@@ -68,8 +69,13 @@ pub(super) enum Progress {
     Overtaken,
 }
 
-/// What operators call `member`.
+/// What operators call `member`, with its control characters escaped.
 pub(super) fn label(member: &RosterMember) -> String {
+    readable(name_of(member).as_bytes())
+}
+
+/// The name of `member`, or its host until it has started.
+pub(super) fn name_of(member: &RosterMember) -> String {
     let host = || member.peer_urls.first().map(|url| host_of(url)).unwrap_or_default();
     if member.name.is_empty() { host() } else { member.name.clone() }
 }
@@ -91,7 +97,12 @@ impl fmt::Display for Step {
             Step::Promote(member) => write!(f, "promote the learner {}", label(member)),
             Step::Remove(member) => write!(f, "remove {}", old(member)),
             Step::Update(member, urls) => {
-                write!(f, "change the peer URL of {} to {}", label(member), urls.join(","))
+                write!(
+                    f,
+                    "change the peer URL of {} to {}",
+                    label(member),
+                    readable(urls.join(",").as_bytes())
+                )
             }
         }
     }
@@ -375,6 +386,12 @@ pub(super) fn plan(list: &[Host], members: &[RosterMember]) -> Result<Vec<Step>,
     Ok(steps)
 }
 
+/// The number of voters once the `members` equal `list`.
+pub(super) fn voter_count(list: &[Host], members: &[RosterMember]) -> Result<usize, Obstacle> {
+    let Division { kept, new } = Division::of(list, members)?;
+    Ok(new.len() + kept.iter().filter(|(_, member)| member.role() != Role::Replica).count())
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_proto::etcdserverpb::Member;
@@ -464,6 +481,20 @@ mod tests {
         ] {
             assert_eq!(planned(current, list), expected, "{current} to {list}");
         }
+    }
+
+    #[test]
+    fn replicas_do_not_count_as_voters() {
+        let members = members("1 2 3replica 4learner");
+        for (list, expected) in [("1", 1), ("123", 2), ("1345", 3)] {
+            assert_eq!(voter_count(&hosts(list, &members), &members), Ok(expected), "{list}");
+        }
+    }
+
+    #[test]
+    fn control_characters_of_a_name_are_escaped() {
+        let member = RosterMember { name: "a\x1b[2J\n2. b".to_owned(), ..members("1").remove(0) };
+        assert_eq!(Step::Remove(member).to_string(), r"remove a\x1b[2J\n2. b");
     }
 
     #[test]
