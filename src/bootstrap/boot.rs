@@ -38,8 +38,8 @@ const REJOIN_ELECTION_TIMEOUTS: u32 = 1;
 
 /// Why a member waits after a restore has begun.
 const UNFINISHED_RESTORE: &str = "a restore has failed or is incomplete, or the data was reset, so this member forms \
-    no empty cluster. It still joins the others. If a restore has failed here, repeat it, or stop the member and put its \
-    old data back in place. Only if the cluster is to start without data, run `quoratectl member init --data-dir=DIR`";
+    no empty cluster. It still joins the others. Repeat a failed restore, or stop the member and revert a reset with \
+    `quoratectl member reset --undo`. Only to start without data, run `quoratectl member init --data-dir=DIR`";
 
 /// What is needed to start a member.
 pub struct Boot<P> {
@@ -80,11 +80,11 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// Its files cannot be used.
     #[error(transparent)]
     Files(E),
-    /// The member is not new, but has no data.
-    // Starts with etcd's text.
+    /// The member is not new, but has no data. The text starts like etcd's.
     #[error(
         "member {0} has already been bootstrapped, but its data directory is empty: the entries that it acknowledged \
-         are lost. Restore the data directory, or replace the member: quoratectl member replace {0} --peer-urls=URL"
+         are lost. Restore the data directory (after a reset, with `quoratectl member reset --undo`), or replace the \
+         member: quoratectl member replace {0} --peer-urls=URL"
     )]
     DataLost(MemberId),
     /// There are files of an etcd, but the cluster already runs with other data.

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::ctl::{ctl, stdout};
+use support::ctl::{ctl, stdout, try_ctl};
 use support::program::quoratectl;
 use support::server::{Launch, MemberAddresses, Server, program_under_test};
 use tempfile::TempDir;
@@ -306,6 +306,13 @@ fn reset_finds_a_log_inside_the_data_directory() {
         }
         machine.json(&format!("member reset --wal-dir={log}"));
         assert!(!machine.path(&segment).exists() && !machine.path("data/member").exists(), "{log}");
+        machine.write("data/member/LOCK", "");
+        machine.write(&format!("{log}/LOCK"), "");
+        machine.json(&format!("member reset --undo --wal-dir={log}"));
+        assert!(
+            machine.path(&segment).exists() && machine.path("data/member/IDENTITY").exists(),
+            "{log}"
+        );
     }
 }
 
@@ -368,6 +375,150 @@ async fn reset_single_member_forms_an_empty_cluster_only_if_asked() {
     server.until_ready().await;
     assert_eq!(value(&server), "");
     assert_eq!(machine.names("data"), ["member", "old"]);
+}
+
+/// What a member creates while it waits, with `--auto-tls` and after `member init --data-dir`.
+fn write_waiting_files(machine: &Machine) {
+    for path in [
+        "data/member/LOCK",
+        "data/member/INIT",
+        "data/member/state/CURRENT",
+        "data/fixtures/key",
+        "log/LOCK",
+    ] {
+        machine.write(path, "waiting");
+    }
+    fs::create_dir_all(machine.path("log/wal")).unwrap();
+}
+
+fn assert_has_old_data(machine: &Machine) {
+    for path in ["data/member/IDENTITY", "log/IDENTITY", "log/wal/1.wal"] {
+        assert_eq!(fs::read_to_string(machine.path(path)).unwrap(), "log outside\n", "{path}");
+    }
+    assert!(!machine.path("data/restore.part").exists());
+}
+
+#[test]
+fn undo_replaces_the_files_of_a_waiting_member() {
+    let machine = Machine::with_data("");
+    machine.write("data/fixtures/key", "old");
+    let printed = stdout(&mut machine.command("member reset --data-dir=data"));
+    assert!(printed.contains("run: quoratectl member reset --undo --data-dir=data\n"), "{printed}");
+    write_waiting_files(&machine);
+    machine.write("empty", "");
+    let undo = "member reset --undo --settings=empty --data-dir=data";
+    machine.assert_fails(undo, "--wal-dir");
+    machine.assert_fails(&format!("{undo} --wal-dir=other"), "is not in other/old-");
+    machine.assert_fails("member reset --undo old-1", "The directories with such data are: old-2");
+    machine.assert_fails("member reset --undo --discard-restore", "--discard-restore");
+    for has_changed in [true, false] {
+        assert_eq!(machine.json("member reset --undo")["changed"], has_changed);
+        assert_has_old_data(&machine);
+        assert_eq!(machine.names("data"), ["fixtures", "member"]);
+        assert_eq!(machine.names("data/member"), ["IDENTITY", "LOCK"]);
+        assert_eq!(machine.names("log"), ["IDENTITY", "LOCK", "wal"]);
+    }
+    assert_eq!(fs::read_to_string(machine.path("data/fixtures/key")).unwrap(), "old");
+    machine.assert_fails("member reset old-1", "only with --undo");
+
+    let machine = Machine::new("");
+    write_waiting_files(&machine);
+    machine.write("data/old-incomplete/member/IDENTITY", "");
+    machine.assert_fails("member reset --undo", "no data that a reset has set aside");
+}
+
+#[test]
+fn undo_loses_no_data_that_the_member_has_gained() {
+    for gained in ["data/member/IDENTITY", "data/member/snap/db", "log/IDENTITY", "log/wal/2.wal"] {
+        let machine = Machine::with_data("");
+        let first = machine.json("member reset");
+        let old = first_path(&first["set_aside"]);
+        machine.write(gained, "gained");
+        let undo = format!("member reset --undo {}", old.file_name().unwrap().display());
+        machine.assert_fails("member reset --undo", &undo);
+
+        let second = machine.json("member reset");
+        machine.json(&format!("member reset --undo {}", old.display()));
+        assert_has_old_data(&machine);
+        let (home, path) = gained.split_once('/').unwrap();
+        let kept = first_path(&second["set_aside"]).file_name().unwrap();
+        assert_eq!(fs::read_to_string(machine.path(home).join(kept).join(path)).unwrap(), "gained");
+    }
+}
+
+#[test]
+fn undo_sets_a_restore_aside() {
+    let machine = Machine::with_data("");
+    machine.write("data/restore.new/restore/restore.json", "{}");
+    machine.json("member reset");
+    machine.write("data/member/state/state-1/CHECKPOINT", "");
+    let result = machine.json("member reset --undo");
+    assert_has_old_data(&machine);
+    assert_eq!(machine.names("data"), ["member", "old"]);
+    for kept in ["restore/restore.json", "member/state/state-1/CHECKPOINT"] {
+        assert!(first_path(&result["set_aside"]).join(kept).exists(), "{kept}");
+    }
+    assert_eq!(machine.json("member reset --undo")["changed"], false);
+}
+
+#[test]
+fn undo_follows_any_interruption() {
+    let entries = ["log/IDENTITY", "log/wal", "data/member"];
+    // Each state of an interrupted reset, and of an interrupted undo.
+    for (moved, is_reset_repeated) in
+        [(0..1, false), (0..1, true), (0..2, false), (0..2, true), (1..3, false), (2..3, false)]
+    {
+        let machine = Machine::with_data("");
+        for dir in ["data/restore.part", "data/old-1", "log/old-1"] {
+            fs::create_dir(machine.path(dir)).unwrap();
+        }
+        for entry in &entries[moved.clone()] {
+            fs::rename(machine.path(entry), machine.path(&entry.replace('/', "/old-1/"))).unwrap();
+        }
+        if is_reset_repeated {
+            machine.json("member reset");
+        }
+        machine.json("member reset --undo");
+        assert_has_old_data(&machine);
+        assert_eq!(machine.names("data"), ["member"], "{moved:?}");
+        assert_eq!(machine.names("log"), ["IDENTITY", "wal"], "{moved:?}");
+    }
+}
+
+/// Regression: after a reset of all members by mistake, no command brought the cluster back.
+#[tokio::test]
+#[ignore = "slow"]
+async fn undo_brings_back_a_cluster_whose_members_all_wait() {
+    let all = ["a", "b", "c"].map(MemberAddresses::free);
+    let machines = [(); 3].map(|()| Machine::new(""));
+    let mut members = [0, 1, 2].map(|at| machines[at].launch(&all[at], &all, &[]));
+    for member in &mut members {
+        member.until_ready().await;
+    }
+    ctl(members[0].endpoint(), "put k saved");
+    for (machine, member) in machines.iter().zip(&mut members) {
+        member.kill().await;
+        machine.json("member reset");
+    }
+    for member in &mut members {
+        let flags = [&member.launched().extra[..], &["--quorate-self-repair".to_owned()]].concat();
+        member.restart_with(&flags);
+        member.until_line("member reset --undo", DEADLINE).await;
+    }
+    let refusal = try_ctl(members[0].endpoint(), "member init").unwrap_err();
+    assert!(refusal.contains("member reset --undo"), "{refusal}");
+    machines[0].assert_fails("member reset --undo", "is running");
+    for member in &mut members {
+        member.kill().await;
+    }
+    for (machine, member) in machines.iter().zip(&mut members) {
+        machine.json("member reset --undo");
+        member.restart();
+    }
+    for member in &mut members {
+        member.until_ready().await;
+        assert_eq!(value(member), "saved");
+    }
 }
 
 #[test]

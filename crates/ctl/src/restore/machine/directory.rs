@@ -4,7 +4,7 @@
 //! owner of their directory.
 
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
@@ -100,6 +100,12 @@ impl Directory {
     pub(super) fn remove_file(&self, name: &str) -> io::Result<()> {
         let removed = rustix::fs::unlinkat(&self.file, name, AtFlags::empty());
         if_exists(removed.map_err(|errno| self.error(name.as_ref(), errno))).map(drop)
+    }
+
+    /// Removes a subdirectory with all its contents, if it exists.
+    pub(super) fn remove_child(&self, name: &str) -> io::Result<()> {
+        let path = self.path.join(name);
+        if_exists(fs::remove_dir_all(&path).map_err(at(&path))).map(drop)
     }
 
     /// Durably moves an entry to `target`.

@@ -44,22 +44,14 @@ impl Files {
             let file =
                 if_exists(member.file(LOCK))?.map_or_else(|| member.create_file(LOCK), Ok)?;
             locks.push(lock(file, &data_dir)?);
-            if let Some(mut file) = if_exists(member.file(IDENTITY))? {
-                file.read_to_end(identity.insert(Vec::new()))?;
-            }
+            identity = read_identity(member)?;
         }
         if let Some(log) = &log {
             let file = if_exists(log.file(LOCK))?;
             locks.extend(file.map(|file| lock(file, &log.path)).transpose()?);
         }
         if wal_dir.is_none() && identity.as_deref().is_some_and(has_separate_log) {
-            return Err(Error::Hinted {
-                text: format!(
-                    "the member in {} has a separate log directory, which the settings do not name",
-                    data_dir.display()
-                ),
-                hint: "Pass it as --wal-dir. Nothing was changed.".to_owned(),
-            });
+            return Err(unnamed_log(&data_dir));
         }
         Ok(Files { data, member, log, identity, _locks: locks })
     }
@@ -67,6 +59,25 @@ impl Files {
     /// The entries of the separate log directory that have data.
     pub(super) fn log_entries(&self) -> io::Result<Vec<OsString>> {
         self.log.as_ref().map_or(Ok(Vec::new()), |log| log_entries(&log.path))
+    }
+}
+
+/// The content of [`IDENTITY`] in the directory `member`, if it has one.
+pub(super) fn read_identity(member: &Directory) -> io::Result<Option<Vec<u8>>> {
+    let Some(mut file) = if_exists(member.file(IDENTITY))? else { return Ok(None) };
+    let mut identity = Vec::new();
+    file.read_to_end(&mut identity)?;
+    Ok(Some(identity))
+}
+
+/// The error for a member in `dir` whose separate log directory is unknown.
+pub(super) fn unnamed_log(dir: &Path) -> Error {
+    Error::Hinted {
+        text: format!(
+            "the member in {} has a separate log directory, which the settings do not name",
+            dir.display()
+        ),
+        hint: "Pass it as --wal-dir. Nothing was changed.".to_owned(),
     }
 }
 

@@ -4,8 +4,10 @@
 //! - [`files`]: locks them
 //! - [`directory`]: file operations that are safe for root
 //! - [`reset`]: `member reset`
+//! - [`undo`]: `member reset --undo`
 
 mod directory;
 mod files;
 pub(crate) mod reset;
 pub(crate) mod settings;
+mod undo;

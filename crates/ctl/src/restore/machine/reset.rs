@@ -23,8 +23,9 @@ use serde_json::json;
 use super::directory::{Directory, if_exists};
 use super::files::Files;
 use super::settings::{MachineArgs, check_used};
+use super::undo;
 use crate::calendar;
-use crate::error::{Error, at};
+use crate::error::Error;
 use crate::flags::GlobalFlags;
 use crate::print::Format;
 use crate::restore::target;
@@ -40,6 +41,12 @@ pub(crate) struct ResetArgs {
     /// Also set aside a restore that is prepared, in place, or has failed
     #[arg(long)]
     discard_restore: bool,
+    /// Bring back the data that a reset has set aside. Refused if the member has data again
+    #[arg(long, conflicts_with = "discard_restore")]
+    undo: bool,
+    /// With --undo: the directory to bring back; by default the newest
+    #[arg(value_name = "old-TIME")]
+    old: Option<PathBuf>,
 }
 
 /// What a reset moves.
@@ -62,6 +69,9 @@ impl Plan {
 /// Runs `member reset`.
 pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) -> Result<(), Error> {
     let is_json = Format::parse(&flags.write_out)?.is_json()?;
+    if args.old.is_some() && !args.undo {
+        return Err(Error::BadArgs("member reset takes an argument only with --undo".to_owned()));
+    }
     let settings = args.machine.load()?;
     let data_dir = settings.data_dir()?;
     // A separate log may have outlived the data directory, and a restore can be discarded before any member has started.
@@ -74,6 +84,9 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
         check_used(&data_dir)?;
     }
     let files = Files::lock(&settings)?;
+    if args.undo {
+        return undo::run(&settings, &files, args.old.as_deref())?.write(is_json, out);
+    }
     let plan = plan(&files, &data_dir, args.discard_restore)?;
     if files.data.is_none() && !plan.changes_nothing() {
         target::mark(&data_dir)?;
@@ -93,6 +106,13 @@ pub(crate) fn run(args: &ResetArgs, flags: &GlobalFlags, out: &mut dyn Write) ->
     }
     for path in &set_aside {
         writeln!(out, "Set aside in {}; delete that when you no longer need it", path.display())?;
+    }
+    if set_aside.iter().any(|path| undo::has_old_data(path)) {
+        let flags = args.machine.to_flags();
+        writeln!(
+            out,
+            "To bring it back, stop the member, and run: quoratectl member reset --undo{flags}"
+        )?;
     }
     match &plan.prepared_at {
         Some(time) => writeln!(out, "The restore that was prepared at {time} is now in place")?,
@@ -159,6 +179,7 @@ fn plan(files: &Files, data_dir: &Path, discards_restore: bool) -> Result<Plan, 
 
 /// Returns the directories with the old data.
 fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
+    let name = interrupted_name(plan, files)?.unwrap_or_else(|| old_name().into());
     if let Some(data) = &files.data
         && !plan.changes_nothing()
     {
@@ -167,7 +188,6 @@ fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
         files.member.iter().try_for_each(|member| member.remove_file(INIT))?;
     }
     // Create both directories before anything moves, because only that needs disk space.
-    let name = old_name();
     let mut moves = Vec::new();
     for (dir, entries) in iter::zip([&files.log, &files.data], [&plan.log, &plan.data]) {
         if let Some(dir) = dir.as_ref().filter(|_| !entries.is_empty()) {
@@ -185,14 +205,29 @@ fn execute(plan: &Plan, files: &Files) -> io::Result<Vec<PathBuf>> {
     Ok(set_aside)
 }
 
+/// The name of the directories that an interrupted reset has begun to fill. A repetition continues with them, so that an
+/// undo finds the data and its log together.
+fn interrupted_name(plan: &Plan, files: &Files) -> io::Result<Option<OsString>> {
+    let Some(data) = &files.data else { return Ok(None) };
+    let fits = |name: &OsString| {
+        let mut moves = iter::zip([&files.log, &files.data], [&plan.log, &plan.data]);
+        let is_free = |dir: &Directory, entry: &OsString| !dir.path.join(name).join(entry).exists();
+        !data.path.join(name).join(MEMBER).exists()
+            && moves.all(|(dir, entries)| {
+                dir.iter().all(|dir| entries.iter().all(|it| is_free(dir, it)))
+            })
+    };
+    let is_marked = data.path.join(UNFINISHED_RESTORE).exists();
+    Ok(undo::old_names(files)?.pop_last().filter(|name| is_marked && fits(name)))
+}
+
 /// Puts the restore in place if one `is_prepared`, and removes what is then no longer needed.
 fn finish_restore(data: &Directory, is_prepared: bool) -> io::Result<()> {
     if is_prepared {
         data.child(PREPARED_RESTORE)?.move_to(RESTORE, data)?;
     }
     if data.path.join(RESTORE).exists() {
-        let mark = data.path.join(UNFINISHED_RESTORE);
-        if_exists(fs::remove_dir_all(&mark).map_err(at(&mark)))?;
+        data.remove_child(UNFINISHED_RESTORE)?;
         // Fails unless it is empty.
         fs::remove_dir(data.path.join(PREPARED_RESTORE)).ok();
     }

@@ -16,6 +16,7 @@ use quorate_base::data_dir::has_had_member;
 use quorate_etcd_files::text;
 
 use crate::error::Error;
+use crate::keys::path::shell_word;
 use crate::restore::target::unusable;
 use crate::{flags, local};
 
@@ -49,6 +50,21 @@ impl MachineArgs {
     /// Reads the settings.
     pub(crate) fn load(&self) -> Result<Settings, Error> {
         self.load_with(&flags::environment())
+    }
+
+    /// The flags that were given, each after a space, for a command that the user may copy.
+    pub(super) fn to_flags(&self) -> String {
+        let all = [
+            ("data-dir", &self.data_dir),
+            ("wal-dir", &self.wal_dir),
+            ("settings", &self.settings),
+        ];
+        let given = all.into_iter().filter_map(|(name, path)| Some((name, path.as_ref()?)));
+        given
+            .map(|(name, path)| {
+                format!(" --{name}={}", shell_word(path.as_os_str().as_encoded_bytes()))
+            })
+            .collect()
     }
 
     fn load_with(&self, variables: &[(String, String)]) -> Result<Settings, Error> {
