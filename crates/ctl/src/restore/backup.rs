@@ -39,6 +39,9 @@ const MICROSECONDS_MIN: u64 = 1_000_000_000_000_000;
 /// The maximum lag of this machine's clock behind the backup. With more, deriving a revision from the clock fails.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;
 
+/// If the whole backup seems older than this, the clock is suspect.
+const BACKUP_AGE_MS_MAX: u64 = 365 * 86_400_000;
+
 /// How often a restore starts again because its objects have expired. The retention may be shorter than a restore.
 const RESTARTS_MAX: usize = 3;
 
@@ -421,6 +424,15 @@ fn unused_revision(restored: Point, others: &[Point], now: Time) -> Result<u64, 
             hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
         });
     }
+    snapshot::check_clock(now)?;
+    let newest_ms = others.iter().map(|point| point.unix_ms).fold(restored.unix_ms, u64::max);
+    if now.unix_ms > newest_ms + BACKUP_AGE_MS_MAX {
+        eprintln!(
+            "Warning: the new revision follows this machine's clock ({now}), which is over a year ahead of the backup \
+             ({}). If the clock is wrong, set it, and restore again",
+            Time { unix_ms: newest_ms }
+        );
+    }
     let reached = |point: &Point| {
         let revision = point.revision.cast_unsigned();
         let since_ms = point.unix_ms.min(now.unix_ms) - CLOCK_SKEW_MS_MAX.min(point.unix_ms);
@@ -504,5 +516,6 @@ mod tests {
             microseconds(160)
         );
         assert!(after(&[], 60).unwrap_err().to_string().contains("clock"));
+        assert!(after(&[], 74 * 365 * 86_400).unwrap_err().to_string().contains("clock (2098"));
     }
 }

@@ -15,7 +15,7 @@ use quorate_base::config::{
 use quorate_base::data_dir::names::{DATABASE, PREPARED_RESTORE, RESTORE_OPTIONS};
 use quorate_etcd_files::packed::Writer;
 use quorate_etcd_files::read::BoltError;
-use quorate_state::revision::{EPOCH_MS, unused_after};
+use quorate_state::revision::{EPOCH_MS, of_clock, unused_after};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -31,6 +31,9 @@ use crate::terminal::progress::byte_bar;
 /// Maximum of `--bump-revision`. Revisions are positive 64-bit integers, and this limit leaves room for the snapshot's
 /// revisions and for all later writes.
 const BUMP_REVISION_MAX: u64 = 1 << 62;
+
+/// Lua clients print only 14 digits of a revision. The clock reaches this one in 2056.
+const CLOCK_REVISION_MAX: u64 = 10_u64.pow(14);
 
 /// Arguments of `snapshot restore`: those of etcdutl.
 #[derive(Args, Clone, Debug)]
@@ -210,7 +213,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
             return Ok(source);
         }
         let revision = file::store_revision(&dir.join(DATABASE))?.cast_unsigned();
-        let unused = *skips_to.insert(unused_revision(revision)?);
+        let unused = *skips_to.insert(unused_revision(revision, Time::now())?);
         Ok(Source { bump_revision: unused - revision, skips_to: Some(unused), ..source })
     })?;
     writeln!(out, "Restored {} to {}", path.display(), options.data_dir().display())?;
@@ -220,12 +223,14 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
             "The revision advances to at least {revision}, and the older ones are compacted."
         )?;
     }
-    options.write_next_step(out)?;
     if members_from_settings {
         writeln!(
             out,
-            "If the member's settings list a cluster, the copy gets those members instead."
+            "Start the member with its usual settings, and this data directory. The copy gets the members that they \
+             list; without a list, it is a cluster of one."
         )?;
+    } else {
+        options.write_next_step(out)?;
     }
     if args.copy {
         writeln!(
@@ -237,15 +242,20 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Err
 }
 
 /// A revision that the cluster of a snapshot with `revision` cannot have reached.
-fn unused_revision(revision: u64) -> Result<u64, Error> {
-    let now = Time::now();
-    if now.unix_ms < EPOCH_MS {
-        return Err(Error::Hinted {
-            text: format!("this machine's clock ({now}) is wrong, so it gives no unused revision"),
-            hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
-        });
-    }
+fn unused_revision(revision: u64, now: Time) -> Result<u64, Error> {
+    check_clock(now)?;
     Ok(unused_after(revision, now.unix_ms))
+}
+
+/// Fails if no revision should be derived from the time `now`. A revision that is too high can never be lowered.
+pub(super) fn check_clock(now: Time) -> Result<(), Error> {
+    if now.unix_ms >= EPOCH_MS && of_clock(now.unix_ms) < CLOCK_REVISION_MAX {
+        return Ok(());
+    }
+    Err(Error::Hinted {
+        text: format!("this machine's clock ({now}) is wrong, so it gives no usable revision"),
+        hint: "Set the clock, or use --bump-revision or --keep-revision.".to_owned(),
+    })
 }
 
 /// Fails if the database at `path` has data whose changes a copy cannot follow.
@@ -390,9 +400,9 @@ mod tests {
     }
 
     /// Restores `file` to `data_dir`. Returns the output or the error.
-    fn run(file: &str, data_dir: &Path, more: &str) -> Result<String, String> {
+    fn run(file: &str, data_dir: &Path, more: &[&str]) -> Result<String, String> {
         let dir = format!("--data-dir={}", data_dir.display());
-        let parsed = Line::try_parse_from(["restore", file, &dir, more]);
+        let parsed = Line::try_parse_from([&["restore", file, &dir], more].concat());
         let args = parsed.map_err(|error| error.to_string())?.args;
         let mut out = Vec::new();
         restore(&args, &mut out).map_err(|error| error.to_string())?;
@@ -403,7 +413,7 @@ mod tests {
     fn run_with_snapshot(data_dir: &Path) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, whole(&[("meta", Vec::new())], &[("key", &[])])).unwrap();
-        run(file.path().to_str().unwrap(), data_dir, "--skip-hash-check")
+        run(file.path().to_str().unwrap(), data_dir, &["--skip-hash-check"])
     }
 
     #[test]
@@ -434,6 +444,28 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let error = run_with_snapshot(file.path()).unwrap_err();
         assert!(error.contains(file.path().to_str().unwrap()), "{error}");
+        // Regression: the advice was to make the directory writable, which locks its member out.
+        assert!(target::mark(file.path()).unwrap_err().hint().unwrap().contains("sudo"));
+    }
+
+    #[test]
+    fn clock_must_be_plausible() {
+        for (year, is_plausible) in [(1980, false), (2027, true), (2055, true), (2099, false)] {
+            let now = Time::parse(&format!("{year}-01-01T00:00:00Z")).unwrap();
+            assert_eq!(unused_revision(7, now).is_ok(), is_plausible, "{year}");
+        }
+    }
+
+    /// Regression: the output named a member at `localhost`, and a command that ignored the member's settings.
+    #[test]
+    fn copy_without_a_list_refers_to_the_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("s.db");
+        fs::write(&file, whole(&[("meta", Vec::new())], &[("key", &[])])).unwrap();
+        let flags = &["--skip-hash-check", "--copy"];
+        let printed = run(file.to_str().unwrap(), &dir.path().join("data"), flags).unwrap();
+        assert!(printed.contains("its usual settings"), "{printed}");
+        assert!(!printed.contains("localhost") && !printed.contains("--name"), "{printed}");
     }
 
     /// Regression: a restore could not be repeated after it had been killed.
@@ -446,9 +478,9 @@ mod tests {
         create_private_dir(&data_dir.join(PART)).unwrap();
         fs::write(data_dir.join(PART).join("db"), "incomplete").unwrap();
         let file = file.to_str().unwrap();
-        run(file, &data_dir, "--skip-hash-check").unwrap();
+        run(file, &data_dir, &["--skip-hash-check"]).unwrap();
         assert!(data_dir.join("restore/restore.json").exists() && !data_dir.join(PART).exists());
-        let error = run(file, &data_dir, "--skip-hash-check").unwrap_err();
+        let error = run(file, &data_dir, &["--skip-hash-check"]).unwrap_err();
         assert!(error.contains("not empty"), "{error}");
     }
 
@@ -472,7 +504,7 @@ mod tests {
             // As in etcd, `localhost` is not resolved.
             ("--initial-advertise-peer-urls=http://127.0.0.1:2380", "but missing from"),
         ] {
-            let error = run("f", &data_dir, flag).unwrap_err();
+            let error = run("f", &data_dir, &[flag]).unwrap_err();
             assert!(error.contains(reason), "{flag}: {error}");
             assert!(!data_dir.join("restore").exists(), "{flag}");
         }
