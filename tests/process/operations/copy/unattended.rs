@@ -109,7 +109,8 @@ async fn commands_copy_no_write_after_a_change_of_users() {
         as_root("put password new");
         until_unit_gives_up(&mut unit, EXPOSES).await;
         let migrate = |line| trial.migrate(&format!("{line} --user=root:x --from-user=root:x"));
-        for line in ["follow", "follow --strict", "compare", "switch --yes"] {
+        assert!(migrate("status --strict=false").unwrap().contains(EXPOSES));
+        for line in ["follow", "follow --strict", "status", "compare", "switch --yes"] {
             let error = migrate(line).unwrap_err();
             assert!(error.contains(EXPOSES) && error.contains("--strict=false"), "{line}: {error}");
         }

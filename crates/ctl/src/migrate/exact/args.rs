@@ -28,7 +28,7 @@ pub(crate) enum CopyVerb {
     #[command(long_about = FOLLOW_HELP)]
     Follow(FollowArgs),
     /// Show how far a copy is behind, how far a switch has come, and afterwards whether the source stays down
-    Status(SourceFlags),
+    Status(StatusArgs),
     /// Compare the history and the users of a copy with those of its source
     Compare(CopyingFlags),
     /// Stop the writes of the source, and open the copy in its place
@@ -46,6 +46,16 @@ pub(crate) struct FollowArgs {
     /// Exit once the copy has caught up
     #[arg(long)]
     pub(super) once: bool,
+}
+
+/// Arguments of `migrate status`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(super) source: SourceFlags,
+    /// With =false, only warn if the copy serves clients that the source refuses
+    #[arg(long, default_value = "true")]
+    pub(super) strict: bool,
 }
 
 /// Arguments of `migrate switch`.

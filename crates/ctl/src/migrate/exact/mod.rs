@@ -54,7 +54,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     match verb {
         CopyVerb::Follow(args) => Box::pin(trial::follow(args, flags, out)).await,
-        CopyVerb::Status(source) => Box::pin(trial::status(source, flags, out)).await,
+        CopyVerb::Status(args) => Box::pin(trial::status(args, flags, out)).await,
         CopyVerb::Compare(args) => Box::pin(trial::compare(args, flags, out)).await,
         CopyVerb::Switch(args) => Box::pin(switch::switch(args, flags, out)).await,
         CopyVerb::Cancel(source) => Box::pin(switch::cancel(source, flags, out)).await,

@@ -8,7 +8,7 @@ use quorate_proto::quorate::operate::copy_change::{Change, Events};
 use quorate_proto::quorate::operate::copy_state::Phase;
 use tokio::time::{sleep, timeout};
 
-use super::args::{CopyingFlags, FollowArgs, SourceFlags};
+use super::args::{CopyingFlags, FollowArgs, StatusArgs};
 use super::cluster::Patience;
 use super::fence::Fences;
 use super::follower::{Follower, POLL};
@@ -191,11 +191,11 @@ async fn survey(
 
 /// Runs `migrate status`.
 pub(super) async fn status(
-    source: &SourceFlags,
+    args: &StatusArgs,
     flags: &GlobalFlags,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let (sides, progress) = Sides::open(source, flags).await?;
+    let (sides, progress) = Sides::open(&args.source, flags).await?;
     let revision = progress.revision;
     let phase = match progress.state.phase() {
         Phase::Open => {
@@ -223,7 +223,29 @@ pub(super) async fn status(
         )?;
     }
     raised.require_no_other()?;
-    sides.check_copy().await
+    sides.check_copy().await?;
+    // A switch makes these checks itself, and a fenced source may refuse them.
+    if progress.state.phase() != Phase::Following || !raised.attempts.is_empty() {
+        return Ok(());
+    }
+    if let Some(data) = left_behind::other_data(&sides).await? {
+        sides.source.client.warn(&data.warning());
+    }
+    let access = async {
+        users::check_certificates(&sides).await?;
+        users::compare(&sides).await?.require_proof()
+    };
+    match Box::pin(access).await {
+        Err(Error::Hinted { text, hint }) if args.strict => {
+            Err(Error::Hinted { text: format!("`migrate follow` gives up, because {text}"), hint })
+        }
+        // The lag needs fewer permissions than the comparison, so a failure to compare is no error.
+        Err(error) => {
+            sides.source.client.warn(&error.to_string());
+            Ok(())
+        }
+        Ok(()) => Ok(()),
+    }
 }
 
 /// Runs `migrate compare`.
