@@ -91,7 +91,8 @@ fn tls_users_and_a_backup_take_at_most_fifteen_commands() {
     for action in titles.into_iter().flat_map(|title| actions(&section(title))) {
         let Action::Shell(code) = action else { continue };
         let mut command = String::new();
-        for line in code.lines().filter(|line| !line.ends_with("; do") && *line != "done") {
+        for line in code.lines().filter(|line| !line.ends_with("; do") && !line.starts_with("done"))
+        {
             command += line;
             let is_in_quotes = command.matches('\'').count() % 2 == 1;
             let is_in_file = command.contains("<<END") && line != "END";
@@ -192,6 +193,21 @@ fn changing_the_members() {
 #[ignore = "slow"]
 fn growing() {
     run("Grow from one to three");
+}
+
+/// Regression: the loops skipped the remaining machines, and succeeded.
+#[test]
+#[ignore = "slow"]
+fn loops_fail_at_the_machine_that_fails() {
+    let operator = prepare("");
+    operator.lab.run("export ETCDCTL_ENDPOINTS=m1:2379");
+    operator.lab.power_off(2);
+    for title in [DEPLOY, "Upgrade, one by one"] {
+        // As in the operator's shell, a failure does not end the block.
+        let code = format!("set +e\n{}", actions(&section(title))[0].text());
+        let error = operator.try_block(&code).expect_err(title);
+        assert!(error.lines().last().unwrap().starts_with("Stopped at "), "{error}");
+    }
 }
 
 #[test]
