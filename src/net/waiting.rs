@@ -8,7 +8,6 @@
 //!
 //! A member that starts without having to wait accepts nothing here.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -193,10 +192,13 @@ async fn respond(connection: Connection, api: &Arc<WaitingApi>, memory: &Consume
     let service = service_fn(|request| {
         let api = Arc::clone(api);
         let user = user.clone();
-        let memory = memory.clone();
+        let mut charge = Charge::new(memory);
+        // Decide before the call's task runs, because requests can arrive faster than those tasks get their turn.
+        let request = charge.try_hold_more(CALL_BYTES).then_some(request);
         async move {
-            let _call = Charge::holding(&memory, CALL_BYTES);
-            Ok::<_, Infallible>(api.handle(request, user).await)
+            let _charge = charge;
+            let request = request.ok_or_else(|| io::Error::from(io::ErrorKind::OutOfMemory))?;
+            io::Result::Ok(api.handle(request, user).await)
         }
     });
     let mut builder = early::builder();
