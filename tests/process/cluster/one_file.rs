@@ -614,7 +614,9 @@ async fn init_names_a_member_that_the_others_cannot_reach() {
     machines.start("12", "123").await;
     machines.start_unreachable('3', "123").await;
     let third = machines.endpoints("3");
-    machines.assert_init_fails("123", &format!("{third} has not joined"));
-    let repeated = try_ctl(&machines.endpoints("123"), "member init").unwrap();
+    let init = || try_ctl(&machines.endpoints("123"), "member init --command-timeout=10s");
+    let error = init().unwrap_err();
+    assert!(error.contains(&format!("{third} has not joined")), "{error}");
+    let repeated = init().unwrap();
     assert!(repeated.contains(&format!("{third} does not serve")), "{repeated}");
 }

@@ -35,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for forming the cluster, unless `--command-timeout` is longer.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
+const NO_LEADER: &str = "it has no leader; see its log";
+
 /// Runs `member init`.
 pub(super) async fn run(
     data_dir: Option<&Path>,
@@ -93,17 +95,11 @@ async fn form(flags: &GlobalFlags) -> Result<Outcome, Error> {
         sleep(POLL_INTERVAL).await;
     };
     permit_all(&contacts, &waiting[0], flags).await?;
-    // A member also responds if it is kept out, because a cluster that it does not list calls it.
-    let confirm = async |Contact { endpoint, .. }: &Contact| {
-        let listed = list_members(vec![endpoint.clone()], flags).await;
-        if listed.is_err_and(|error| error.is_late()) {
-            let text =
-                format!("the member at {endpoint} does not serve in the new cluster; see its log");
-            return Err(Error::General(text));
-        }
-        Ok(())
-    };
-    try_join_all(contacts.iter().map(confirm)).await?;
+    // A member also responds if the leader does not reach it, or if a cluster that it does not list keeps it out.
+    let leaderless = join_all(contacts.iter().map(|contact| lacks_leader(contact, flags))).await;
+    if let Some((contact, _)) = contacts.iter().zip(leaderless).find(|(_, lacks)| *lacks) {
+        return Err(not_joined(contact, NO_LEADER));
+    }
     let names = Vec::from_iter(waiting[0].members.iter().map(|member| member.name.as_str()));
     Ok(Outcome {
         has_changed: true,
@@ -209,14 +205,25 @@ async fn permit_all(
             };
             let cause =
                 refusal.filter(|error| !error.is_late()).map_or(state, |error| error.to_string());
-            return Err(Error::Hinted {
-                text: format!("the member at {} has not joined the new cluster: {cause}", contact.endpoint),
-                hint: "Check that the members reach each other at their peer URLs, and repeat the command.".to_owned(),
-            });
+            return Err(not_joined(contact, &cause));
         }
     };
     // The first failure drops the other calls, which ends their permissions.
     try_join_all(contacts.iter().map(permit)).await.map(drop)
+}
+
+fn not_joined(contact: &Contact, cause: &str) -> Error {
+    let hint =
+        "Check that the members reach each other at their peer URLs, and repeat the command.";
+    Error::Hinted {
+        text: format!("the member at {} has not joined the new cluster: {cause}", contact.endpoint),
+        hint: hint.to_owned(),
+    }
+}
+
+/// Whether the running member at `contact` gets no response from a leader.
+async fn lacks_leader(contact: &Contact, flags: &GlobalFlags) -> bool {
+    list_members(vec![contact.endpoint.clone()], flags).await.is_err_and(|error| error.is_late())
 }
 
 /// Lists the members through the leader of `endpoints`.
@@ -260,10 +267,13 @@ async fn confirm_running(
         );
         return Err(Error::Hinted { text, hint });
     }
-    for (Contact { endpoint, .. }, found) in contacts.iter().zip(found) {
-        if let Found::Waiting(WaitingMember { reason, .. }) | Found::Silent(reason) = found {
-            eprintln!("Warning: the member at {endpoint} does not serve: {reason}");
-        }
+    for (contact, found) in contacts.iter().zip(found) {
+        let reason = match found {
+            Found::Waiting(WaitingMember { reason, .. }) | Found::Silent(reason) => reason.as_str(),
+            Found::Running if lacks_leader(contact, flags).await => NO_LEADER,
+            Found::Running => continue,
+        };
+        eprintln!("Warning: the member at {} does not serve: {reason}", contact.endpoint);
     }
     let message = "The cluster is already running; nothing was changed".to_owned();
     Ok(Outcome { has_changed: false, message })
