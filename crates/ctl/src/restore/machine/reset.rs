@@ -211,7 +211,9 @@ fn interrupted_name(plan: &Plan, files: &Files) -> io::Result<Option<OsString>> 
     let Some(data) = &files.data else { return Ok(None) };
     let fits = |name: &OsString| {
         let mut moves = iter::zip([&files.log, &files.data], [&plan.log, &plan.data]);
-        let is_free = |dir: &Directory, entry: &OsString| !dir.path.join(name).join(entry).exists();
+        let is_free = |dir: &Directory, entry: &OsString| {
+            matches!(dir.path.join(name).join(entry).try_exists(), Ok(false))
+        };
         !data.path.join(name).join(MEMBER).exists()
             && moves.all(|(dir, entries)| {
                 dir.iter().all(|dir| entries.iter().all(|it| is_free(dir, it)))
