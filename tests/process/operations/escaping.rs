@@ -44,7 +44,7 @@ fn text_of_users_and_members_does_not_control_a_terminal() {
         "user list",
         "role get '@'",
         "get a --prefix",
-        "ls a",
+        "ls",
         "history '@'",
         "snapshot status '@'",
     ] {
