@@ -1,4 +1,11 @@
-"""Measures a store under the load of Kubernetes' API servers, then its restart, a list and a joining member."""
+"""Measures a store under the load of Kubernetes' API servers, then its restart, a list and a joining member.
+
+The load is that of `quoratectl bench kubernetes`, which fails if a request fails or an event is lost. The list reads
+up to 100,000 pods that are not in the value cache. With five million pods, this run needs 40 GiB in $TMPDIR:
+
+    benches/compare.py kubernetes --only A --pairs 1 --pods 5000000 --values random --seconds 180 \\
+        --lease-rate 3000 --compact-every 60
+"""
 
 import json
 import os
