@@ -70,6 +70,14 @@ export class Action {
   /** Whether the view of the action is gone. */
   isDetached = false;
 
+  /** `id` names the control that starts the action, such as the form of one key. */
+  constructor(readonly id?: string) {}
+
+  /** The action of the control `id`. A view that is shown again continues the one that it has left behind. */
+  static of(id: string): Action {
+    return orphans.peek().find((it) => it.id === id) ?? new Action(id);
+  }
+
   get isBusy(): boolean {
     return this.outcome.value.state === "busy";
   }

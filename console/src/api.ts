@@ -1,6 +1,7 @@
 /** Calls to the member that serves this page: the JSON gateway of etcd's API, and the console's own API. */
 import { signal } from "@preact/signals";
 import { type Bytes, fromBase64, toBase64, wholeCharacters } from "./bytes";
+import { inTurn } from "./turns";
 
 export class ApiError extends Error {
   constructor(
@@ -60,9 +61,15 @@ function noResponse(error: Error): never {
   );
 }
 
-async function request<T>(path: string, init: RequestInit, timeoutMs: number): Promise<T> {
+async function request<T>(
+  path: string,
+  init: RequestInit,
+  timeoutMs: number,
+  stop?: AbortSignal,
+): Promise<T> {
   const session = sessions.peek();
-  const signal = AbortSignal.timeout(timeoutMs);
+  const timeout = AbortSignal.timeout(timeoutMs);
+  const signal = stop ? AbortSignal.any([timeout, stop]) : timeout;
   const response = await fetch(`api/${path}`, { credentials: "same-origin", signal, ...init }).catch(
     noResponse,
   );
@@ -73,6 +80,7 @@ async function request<T>(path: string, init: RequestInit, timeoutMs: number): P
   return JSON.parse(text) as T;
 }
 
+/** These requests need no majority, so they take no turns. */
 export const get = <T>(path: string): Promise<T> => request(path, {}, TIMEOUT_MS);
 
 /**
@@ -84,7 +92,8 @@ export function post<T>(path: string, body: unknown, timeoutMs = TIMEOUT_MS): Pr
   const headers = {
     "Grpc-Metadata-Quorate-Request-Id": crypto.getRandomValues(new Uint32Array(4)).join("-"),
   };
-  return request(path, { method: "POST", headers, body: JSON.stringify(body) }, timeoutMs);
+  const init = { method: "POST", headers, body: JSON.stringify(body) };
+  return inTurn((stop) => request(path, init, timeoutMs, stop));
 }
 
 /** The beginning of a value that has `length` bytes. */

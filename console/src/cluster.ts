@@ -22,7 +22,7 @@ export interface Member {
   error: string | null;
 }
 
-/** What `members` have seen that needs an operator. Commands within the texts are between backticks. */
+/** What `members` have seen that needs an operator. Commands within the remedy are between backticks. */
 export interface Notice {
   members: string[];
   kind: string;
@@ -57,6 +57,11 @@ export const figure = (member: Member, name: string): number | undefined => memb
 /** The member that serves this page. */
 export const ownMember = computed(() =>
   overview.value?.members.find((it) => it.id === overview.value?.member_id),
+);
+
+/** Whether the member that serves this page has no leader. What it reads may then lack newer changes. */
+export const lacksLeader = computed(
+  () => ownMember.value !== undefined && figure(ownMember.value, "etcd_server_has_leader") === 0,
 );
 
 /** The user who is logged in: null without authentication, undefined before the first response. */

@@ -120,14 +120,23 @@ async function revokeUnless(id: string, objection: () => Promise<string | undefi
   await post("v3/lease/revoke", { ID: decimalId(id) });
 }
 
-/** Revokes the lease of `holder`, if that still has its place in the queue. */
-export const release = (holder: Claim): Promise<void> =>
+/** How the `keys` that `lease` has now, in base64, differ from those that were shown. */
+function changeOfKeys(lease: Lease, keys: string[]): string | undefined {
+  const starts = new Set(keys.map((key) => startOf(fromBase64(key))));
+  const isSame = keys.length === lease.keyCount && lease.keys.every((key) => starts.has(startOf(key)));
+  return isSame
+    ? undefined
+    : `The keys of lease ${lease.id} have changed: it has ${plural(keys.length, "key")}.`;
+}
+
+/** Revokes the lease of `holder`, if that still has its place in the queue, and the keys of `shown`. */
+export const release = (holder: Claim, shown: Lease | undefined): Promise<void> =>
   revokeUnless(holder.leaseId, async () => {
     const { keys = [] } = await timeToLive(holder.leaseId);
     for (const key of keys.filter((it) => startOf(fromBase64(it)) === startOf(holder.key))) {
       const { kvs: [found] = [] } = await post<{ kvs?: RawPair[] }>("v3/kv/range", { key, keys_only: true });
       if (found && pair(found).createRevision === holder.createRevision) {
-        return undefined;
+        return shown && changeOfKeys(shown, keys);
       }
     }
     return `Lease ${holder.leaseId} no longer holds this lock.`;
@@ -140,9 +149,5 @@ export const revoke = (lease: Lease): Promise<void> =>
     if (grantedTTL === undefined) {
       return `Lease ${lease.id} has already ended.`;
     }
-    const starts = new Set(keys.map((key) => startOf(fromBase64(key))));
-    const isSame = keys.length === lease.keyCount && lease.keys.every((key) => starts.has(startOf(key)));
-    return isSame
-      ? undefined
-      : `The keys of lease ${lease.id} have changed: it has ${plural(keys.length, "key")}.`;
+    return changeOfKeys(lease, keys);
   });

@@ -1,4 +1,5 @@
 /** The members' figures and notices, as the page shows them. The members make the diagnosis. */
+import { readableText } from "./bytes";
 import { figure, type Member, type Notice, type Overview } from "./cluster";
 import { count } from "./format";
 
@@ -34,8 +35,9 @@ export function freeDiskBytes(member: Member): number | undefined {
 export const leaderOf = (overview: Overview): Member | undefined =>
   overview.members.find((it) => figure(it, "etcd_server_is_leader") === 1);
 
-/** A notice in the words of `quoratectl top`. */
-export const sentenceOf = ({ members, text }: Notice): string => `${members.join(", ")}: ${text}.`;
+/** A notice in the words of `quoratectl top`. It may contain the names of files and users. */
+export const sentenceOf = ({ members, text }: Notice): string =>
+  readableText(`${members.join(", ")}: ${text}.`);
 
 /** The worst notice that only `member` reports. */
 export function problemOf(member: Member, { notices }: Overview): string | undefined {

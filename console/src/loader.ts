@@ -1,6 +1,7 @@
 /** Loads data for a view, knows when that is stale, and tries again. */
 import { signal } from "@preact/signals";
 import { mayPass } from "./api";
+import { beginLoad } from "./turns";
 
 export interface Loaded<T> {
   /** The last result. It stays after a failure, but not after a refusal. */
@@ -65,7 +66,7 @@ export class Loader<T> {
     const stop = this.round.signal;
     const begunAt = performance.now();
     const late = setTimeout(() => stop.aborted || this.update({ isLate: true }), LATE_MS);
-    const result = await this.load(stop).then(
+    const result = await beginLoad(this.load, stop).then(
       (value) => ({ value, loadedAtMs: Date.now(), error: undefined }),
       (error: unknown) => (mayPass(error) ? { error } : { error, value: undefined, loadedAtMs: undefined }),
     );

@@ -1,6 +1,7 @@
 /** The question that the user has to answer before the page does something that cannot be taken back. */
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { onOtherUser } from "./cluster";
 
 export interface Question {
   /** Names the object, and the revision or lease that the answer is about: "Delete /app/a at revision 7?" */
@@ -20,6 +21,9 @@ export function answer(isAgreed: boolean): void {
   asked.value = undefined;
   question?.resolve(isAgreed);
 }
+
+// Another tab can change the user.
+onOtherUser(() => answer(false));
 
 /** Whether the user agrees. While another question is open the answer is no, so that it cannot take that one's click. */
 export function ask(question: Question): Promise<boolean> {

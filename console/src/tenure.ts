@@ -1,5 +1,5 @@
 /** Since when a lock's holder is the first in its queue. No key records that, so it is derived from the queue's history. */
-import { range } from "./api";
+import { isRefusal, range } from "./api";
 import type { Bytes } from "./bytes";
 import { keyChange, list } from "./history";
 
@@ -18,7 +18,7 @@ const REQUEST_CHANGES = 100;
 const isReadable = (key: Bytes, revision: number): Promise<boolean> =>
   range({ key, revision }).then(
     () => true,
-    () => false,
+    (error) => (isRefusal(error) ? false : Promise.reject(error)),
   );
 
 /**

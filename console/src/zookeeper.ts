@@ -1,6 +1,7 @@
 /** Znodes, read as a ZooKeeper client at the browser's address would read them. */
 import { effect, signal } from "@preact/signals";
 import { needsLogin, post, type RawExcerpt } from "./api";
+import { onOtherUser } from "./cluster";
 
 /** The credentials for ACLs. They are kept only in this page's memory, and sent with each request. */
 export const login = signal<{ user: string; password: string } | undefined>(undefined);
@@ -9,6 +10,10 @@ effect(() => {
   if (needsLogin.value) {
     login.value = undefined;
   }
+});
+
+onOtherUser(() => {
+  login.value = undefined;
 });
 
 export interface Stat {

@@ -60,6 +60,11 @@ test("the first notice is the title, and a card shows its member's own", () => {
   assert.equal(problemOf(member(1), found), undefined);
 });
 
+test("a notice shows a name exactly", () => {
+  const found = cluster([member(1)], [notice(["n1"], "data was set aside in old-`a  b\u202e", false)]);
+  assert.equal(healthOf(found).sentence, "n1: data was set aside in old-`a␣␣b\\u{202e}.");
+});
+
 test("the login form says why a login is impossible", () => {
   const outage = (notices: Notice[] | null) => outageOf({ cluster_id: "c", name: "n1", notices });
   assert.equal(outage(null), undefined);

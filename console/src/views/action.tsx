@@ -8,9 +8,12 @@ import { answer, asked } from "../question";
 /** How long the tray shows that an action is done. Other outcomes stay until they are dismissed. */
 const DONE_SHOWN_MS = 6000;
 
-/** An action of this view. Show its outcome with an `ActionStatus`. */
-export function useAction(existing?: Action): Action {
-  const action = useMemo(() => existing ?? new Action(), [existing]);
+/** An action of this view: an existing one, that of an id, or a new one. Show its outcome with an `ActionStatus`. */
+export function useAction(which?: Action | string): Action {
+  const action = useMemo(
+    () => (typeof which === "string" ? Action.of(which) : (which ?? new Action())),
+    [which],
+  );
   useLayoutEffect(() => {
     action.attach();
     return () => action.detach();
@@ -28,6 +31,8 @@ export function ActionStatus({ of }: { of: Action }) {
 }
 
 interface ButtonProps {
+  /** Tells this button from the others with the same text. */
+  subject: string;
   text: string;
   /** Called at the click. The task keeps what the page showed then, however long its question stays open. */
   task: () => Task;
@@ -35,8 +40,8 @@ interface ButtonProps {
 }
 
 /** A button with its own action and the outcome of that. */
-export function ActionButton({ text, task, class: style }: ButtonProps) {
-  const action = useAction();
+export function ActionButton({ subject, text, task, class: style }: ButtonProps) {
+  const action = useAction(`${text} ${subject}`);
   return (
     <div class="action">
       <button type="button" class={style} disabled={action.isBusy} onClick={() => action.run(task())}>

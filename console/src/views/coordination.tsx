@@ -61,7 +61,17 @@ function Since({ lock, holder }: { lock: Lock; holder: Claim }) {
   );
 }
 
-function releaseTask(lock: Lock, holder: Claim): Task {
+function keyNames({ keys, keyCount }: Lease): string {
+  const others = keyCount - keys.length;
+  return keys.map(abbreviated).join(", ") + (others > 0 ? ` and ${format.count(others)} more` : "");
+}
+
+/** The holder's lease may have further keys, even of other locks. It is among `leases` unless it is not listed. */
+function releaseTask(lock: Lock, holder: Claim, leases: Lease[]): Task {
+  const listed = leases.find(({ id }) => id === holder.leaseId);
+  const keys = listed
+    ? `its ${format.plural(listed.keyCount, "key")}`
+    : "all its keys, also those of other locks";
   const name = abbreviated(lock.name);
   const lease = `lease ${holder.leaseId}`;
   const owner = holder.value === "" ? lease : `${abbreviated(holder.value)} (${lease})`;
@@ -69,10 +79,15 @@ function releaseTask(lock: Lock, holder: Claim): Task {
     name: `Release ${name}`,
     question: {
       title: `Release ${name}, which is held by ${owner}?`,
-      details: "This revokes that lease and deletes its keys. The holder may go on as if it had the lock.",
+      details: (
+        <>
+          <p>This revokes that lease and deletes {keys}. The holder may go on as if it had the lock.</p>
+          {listed && <p class="path">{keyNames(listed)}</p>}
+        </>
+      ),
       verb: "Release",
     },
-    work: () => release(holder).then(() => `Revoked ${lease}, which held ${name}.`),
+    work: () => release(holder, listed).then(() => `Revoked ${lease}, which held ${name}.`),
   };
 }
 
@@ -96,7 +111,7 @@ function Standing({ lock, first }: { lock: Lock; first: Claim }) {
   }
 }
 
-function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
+function LockRow({ lock, leases, hasTime }: { lock: Lock; leases: Lease[]; hasTime: boolean }) {
   const [first] = lock.queue;
   const holder = lock.state === "held" ? first : undefined;
   const waiting = lock.queue.slice(holder || lock.state === "handover" ? 1 : 0);
@@ -124,7 +139,9 @@ function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
           )}
         </details>
       )}
-      {isEditing.value && holder && <ActionButton text="Release" task={() => releaseTask(lock, holder)} />}
+      {isEditing.value && holder && (
+        <ActionButton text="Release" subject={lock.name} task={() => releaseTask(lock, holder, leases)} />
+      )}
     </li>
   );
 }
@@ -132,14 +149,14 @@ function LockRow({ lock, hasTime }: { lock: Lock; hasTime: boolean }) {
 /** A user without a permission for all keys cannot know whether there are other locks and leases. */
 const qualifier = (): string => (user.value && user.value !== "root" ? " that you may read" : "");
 
-function LocksView({ locks, isComplete }: Coordination) {
+function LocksView({ locks, leases, isComplete }: Coordination) {
   const { shown, button } = useShort(locks, SHOWN);
   return (
     <Section id="locks" title="Locks and elections" command="quoratectl locks">
       {locks.length === 0 && <p class="faint">There are no locks or elections{qualifier()}.</p>}
       <ul class="locks">
         {shown.map((lock, index) => (
-          <LockRow key={lock.name} lock={lock} hasTime={index < TIMES_MAX} />
+          <LockRow key={lock.name} lock={lock} leases={leases} hasTime={index < TIMES_MAX} />
         ))}
       </ul>
       {button}
@@ -150,9 +167,7 @@ function LocksView({ locks, isComplete }: Coordination) {
 
 function revokeTask(lease: Lease): Task {
   const keys = format.plural(lease.keyCount, "key");
-  const others = lease.keyCount - lease.keys.length;
-  const names =
-    lease.keys.map(abbreviated).join(", ") + (others > 0 ? ` and ${format.count(others)} more` : "");
+  const names = keyNames(lease);
   return {
     name: `Revoke lease ${lease.id}`,
     question: {
@@ -184,7 +199,7 @@ function LeaseRow({ lease }: { lease: Lease }) {
       <span class="bar" aria-hidden="true">
         <span style={{ width: `${100 * part}%` }} />
       </span>
-      {isEditing.value && <ActionButton text="Revoke" task={() => revokeTask(lease)} />}
+      {isEditing.value && <ActionButton text="Revoke" subject={lease.id} task={() => revokeTask(lease)} />}
     </li>
   );
 }

@@ -45,10 +45,29 @@ function deletion(pair: Pair): Task {
   };
 }
 
-const restoration = ({ key, value }: Pair): Task => ({
-  name: `Restore ${abbreviated(key)}`,
-  work: () => write(key, undefined, value, "Restored."),
-});
+/** Says what it means to create a key again that had the lease `id`. */
+function LostLease({ id }: { id: string }) {
+  return (
+    <p class="error">
+      The key had lease {id}. The new one has none, so it never expires. If it belongs to a lock or an
+      election, it blocks that until you delete it.
+    </p>
+  );
+}
+
+function restoration({ key, value, lease }: Pair): Task {
+  const name = `Restore ${abbreviated(key)}`;
+  const question = {
+    title: `${name} without its lease?`,
+    details: <LostLease id={lease} />,
+    verb: "Restore",
+  };
+  return {
+    name,
+    question: lease ? question : undefined,
+    work: () => write(key, undefined, value, "Restored."),
+  };
+}
 
 /** What the user is writing, and the state of the key that it is based on. */
 interface Edit {
@@ -76,10 +95,21 @@ function jsonQuestion(name: Bytes, before: Bytes, value: Bytes): Question | unde
     : { title, details: <p>{sentence(readableText(error))}</p>, verb: "Save anyway" };
 }
 
-function conflictQuestion(name: Bytes, value: Bytes, theirs: Pair | undefined): Question {
+function conflictQuestion(
+  name: Bytes,
+  value: Bytes,
+  base: Pair | undefined,
+  theirs: Pair | undefined,
+): Question {
   if (theirs === undefined) {
     const title = `${abbreviated(name)} no longer exists. Create it again?`;
-    return { title, details: <Value value={value} />, verb: "Create again" };
+    const details = (
+      <>
+        {base?.lease && <LostLease id={base.lease} />}
+        <Value value={value} />
+      </>
+    );
+    return { title, details, verb: "Create again" };
   }
   const details = (
     <>
@@ -88,6 +118,9 @@ function conflictQuestion(name: Bytes, value: Bytes, theirs: Pair | undefined): 
       </p>
       <Difference before={theirs.value} after={value} />
       {brokenJson(theirs.value, value) && <p class="error">The current value is JSON, but yours is not.</p>}
+      {theirs.lease && theirs.lease !== base?.lease && (
+        <p class="error">The key now has lease {theirs.lease}, so your value is deleted when that ends.</p>
+      )}
     </>
   );
   const title = `Overwrite revision ${count(theirs.modRevision)} of ${abbreviated(name)}?`;
@@ -103,7 +136,7 @@ async function save(action: Action, name: Bytes, { text, lineEnd, original, base
     const work = async () => {
       const done = await write(name, current.base, value, "Saved.").catch((error) => {
         if (error instanceof Outdated) {
-          attempt = { base: error.theirs, question: conflictQuestion(name, value, error.theirs) };
+          attempt = { base: error.theirs, question: conflictQuestion(name, value, base, error.theirs) };
         }
         throw error;
       });
@@ -204,7 +237,7 @@ export function EditKey({
   shown: Pair | undefined;
   current: Pair | undefined;
 }) {
-  const action = useAction();
+  const action = useAction(formId(name));
   const edit = useDraft<Edit>(formId(name))?.fields;
   return (
     <div class="edit">
@@ -227,7 +260,7 @@ interface NewFields {
 
 /** A form that creates a key. */
 export function NewKey({ created }: { created: (key: Bytes) => void }) {
-  const action = useAction();
+  const action = useAction(NEW_KEY);
   const draft = useDraft<NewFields>(NEW_KEY);
   const fields = draft?.fields ?? { key: "", value: "" };
   const isOpen = useSignal(draft?.isChanged ?? false);

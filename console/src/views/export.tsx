@@ -2,6 +2,7 @@
 import { Failure } from "../action";
 import { messageOf } from "../api";
 import type { Bytes } from "../bytes";
+import { lacksLeader } from "../cluster";
 import { count, plural, sentence } from "../format";
 import type { Style } from "../transfer/document";
 import { type Export, exportRange } from "../transfer/export";
@@ -25,9 +26,13 @@ function fileName(start: Bytes, revision: number, style: Style): string {
   return `${words.join("-")}-${revision}.${style}`;
 }
 
+/** Exports need no majority, so that they can rescue data. */
+const NO_LEADER = "This member has no leader, so newer changes may be missing from the file.";
+
 function summary({ keys, revision, leasedKeys, reportKeys, binaryKeys }: Export): string {
   const sentences = [
     `Exported ${plural(keys, "key")} at revision ${count(revision)}.`,
+    lacksLeader.value && NO_LEADER,
     leasedKeys > 0 && `Left out ${plural(leasedKeys, "key")} with a lease.`,
     reportKeys > 0 && `Left out ${plural(reportKeys, "key")} below quorate-reports:.`,
     binaryKeys > 0 && `Only the console can import this file: it has ${plural(binaryKeys, "binary key")}.`,
@@ -36,7 +41,7 @@ function summary({ keys, revision, leasedKeys, reportKeys, binaryKeys }: Export)
 }
 
 export function ExportKeys({ start, end }: { start: Bytes; end: Bytes }) {
-  const action = useAction();
+  const action = useAction(`export ${JSON.stringify([start, end])}`);
   const run = (style: Style) => {
     const work = async (say: (text: string) => void) => {
       const progress = (keys: number) => say(`Exporting… ${plural(keys, "key")} so far.`);

@@ -1,12 +1,12 @@
 /** The health of the cluster: the members' notices, each with its next step. */
-import { type Notice, overview, ownMember } from "../cluster";
+import { lacksLeader, type Notice, overview, ownMember } from "../cluster";
 import { healthOf, sentenceOf } from "../health";
 import { OtherConsoles } from "./outage";
 import { Command } from "./parts";
 
 const SIGNS = { good: "✓", warning: "!", bad: "✕" };
 
-/** On the overview, the worst notice is the title. Other pages show only that one, if there is any. */
+/** On the overview, the worst notice is the title. Other pages leave out the remedies. */
 export function HealthView({ isTitle }: { isTitle: boolean }) {
   const Heading = isTitle ? "h1" : "h2";
   const found = overview.value;
@@ -33,27 +33,26 @@ export function HealthView({ isTitle }: { isTitle: boolean }) {
           <span class="sign" aria-hidden="true">
             {SIGNS[level]}
           </span>
-          <span>
-            <WithCode text={sentence} />
-          </span>
+          <span>{sentence}</span>
         </Heading>
       </div>
       {isTitle && worst && <Remedy notice={worst} />}
-      {isTitle && others.length > 0 && (
+      {others.length > 0 && (
         <ul class="notices">
           {others.map((notice) => (
             <li key={sentenceOf(notice)}>
-              <strong>
-                <WithCode text={sentenceOf(notice)} />
-              </strong>
-              <Remedy notice={notice} />
+              <strong>{sentenceOf(notice)}</strong>
+              {isTitle && <Remedy notice={notice} />}
             </li>
           ))}
         </ul>
       )}
+      {!isTitle && lacksLeader.value && (
+        <p>What you see may be stale: without a leader, {name} gets no changes.</p>
+      )}
       {!isTitle && worst && (
         <p>
-          <a href="#/">{others.length > 0 ? "All notices and their next steps" : "The next step"}</a>
+          <a href="#/">{others.length > 0 ? "The next steps" : "The next step"}</a>
         </p>
       )}
       {isOutOfService && <OtherConsoles />}

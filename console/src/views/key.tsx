@@ -24,7 +24,13 @@ export function KeyView({ name }: { name: Bytes }) {
   lastRead.current = loaded.value && (current ?? lastRead.current);
   const isGone = loaded.value !== undefined && current === undefined;
   const newest = history.loader.state.value.value?.newest;
-  const deletion = isGone && newest?.changes[0]?.kind === "deleted" ? newest : undefined;
+  // A history that is stale may end with an earlier deletion.
+  const isDeletion =
+    newest?.changes[0]?.kind === "deleted" && newest.number > (lastRead.current?.modRevision ?? 0);
+  const deletion = isGone && isDeletion ? newest : undefined;
+  const version = deletion?.changes[0]?.before
+    ? "Its last version"
+    : "The last version that this page has read";
   const pair = deletion?.changes[0]?.before ?? lastRead.current;
   const last = deletion ?? (newest?.number === pair?.modRevision ? newest : undefined);
   return (
@@ -33,9 +39,7 @@ export function KeyView({ name }: { name: Bytes }) {
         <Name bytes={name} />
       </h2>
       <LoadStatus of={loaded} />
-      {isGone && (
-        <p class="error">{pair ? "The key was deleted. Its last version:" : "The key does not exist."}</p>
-      )}
+      {isGone && <p class="error">{pair ? `The key was deleted. ${version}:` : "The key does not exist."}</p>}
       {pair && (
         <>
           <KeyFacts pair={pair} last={last} />

@@ -3,7 +3,7 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { commonFolder, everything } from "../access";
 import { post } from "../api";
 import { type Bytes, fromBase64, prefixEnd, toBase64 } from "../bytes";
-import { figure, isEditing, isPageStale, ownMember } from "../cluster";
+import { isEditing, isPageStale, lacksLeader } from "../cluster";
 import type { Scope } from "../history";
 import { type Liveness, LiveTree } from "../live";
 import { isStale } from "../loader";
@@ -98,7 +98,7 @@ interface SummaryProps {
 }
 
 function Summary({ tree, liveness, select }: SummaryProps) {
-  const isAlone = ownMember.value !== undefined && figure(ownMember.value, "etcd_server_has_leader") === 0;
+  const isAlone = lacksLeader.value;
   const state = isAlone ? "off" : liveness;
   const root = tree.roots.length === 1 ? tree.roots[0] : undefined;
   return (

@@ -1,25 +1,11 @@
 /** The login form, which is shown if authentication is enabled. */
-import { useComputed, useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
+import { useComputed } from "@preact/signals";
 import { get, needsLogin, post, sessions } from "../api";
-import { POLL_MS, poll } from "../cluster";
+import { failures, POLL_MS, poll } from "../cluster";
 import { type LoginStatus, outageOf } from "../health";
 import { isLogoutIncomplete, logOut, logout } from "../session";
 import { ActionStatus, useAction } from "./action";
-
-/** The status of the cluster, which needs no login. It is undefined while the member does not respond. */
-function useStatus(): LoginStatus | undefined {
-  const status = useSignal<LoginStatus | undefined>(undefined);
-  useEffect(() => {
-    const read = async () => {
-      status.value = await get<LoginStatus>("status").catch(() => undefined);
-    };
-    read();
-    const timer = setInterval(() => document.hidden || read(), POLL_MS);
-    return () => clearInterval(timer);
-  }, []);
-  return status.value;
-}
+import { useLoaded } from "./loading";
 
 async function logIn(fields: FormData): Promise<string> {
   await post("login", { name: fields.get("name"), password: fields.get("password") });
@@ -38,8 +24,11 @@ async function logIn(fields: FormData): Promise<string> {
 export function LoginView() {
   const action = useAction();
   const message = useComputed(() => (action.isBusy ? "" : action.outcome.value.text));
-  const status = useStatus();
-  const outage = status && outageOf(status);
+  const { value: status } = useLoaded(() => get<LoginStatus>("status"), [], { everyMs: POLL_MS });
+  const outage =
+    failures.value > 0
+      ? "This member does not respond. Wait, or try another one."
+      : status && outageOf(status);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
     const fields = new FormData(event.target as HTMLFormElement);

@@ -65,7 +65,14 @@ function transfer(leader: Member, member: Member): Task {
     },
     // The member refuses this if it is no longer the leader.
     work: async () => {
-      await post("v3/maintenance/transfer-leadership", { targetID: BigInt(`0x${member.id}`).toString() });
+      const targetID = BigInt(`0x${member.id}`).toString();
+      await post("v3/maintenance/transfer-leadership", { targetID }).catch(async (error) => {
+        // Request ids do not apply here, so a request that the browser has sent twice is refused after its success.
+        const status = await post<{ leader?: string }>("v3/maintenance/status", {}).catch(() => undefined);
+        if (status?.leader !== targetID) {
+          throw error;
+        }
+      });
       polls.refresh();
       return `Leadership was transferred to ${name}.`;
     },
@@ -74,7 +81,7 @@ function transfer(leader: Member, member: Member): Task {
 
 /** Transfers leadership to `member`. Only the leader can do this, so another member's page links to the leader's. */
 function MakeLeader({ member, found }: { member: Member; found: Overview }) {
-  const action = useAction();
+  const action = useAction(`lead ${member.id}`);
   const leader = isPageStale.value ? undefined : leaderOf(found);
   const isPossible = leader && leader.id !== member.id && member.error === null && !member.is_learner;
   return (

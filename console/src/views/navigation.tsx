@@ -1,5 +1,6 @@
 /** The links to all pages, the switch for editing, and the logout. */
 import { APIS, type Api, serversOf } from "../apis";
+import { readableText } from "../bytes";
 import { figure, isEditing, overview, user } from "../cluster";
 import { compact } from "../format";
 import { logOut, logout } from "../session";
@@ -63,7 +64,7 @@ export function Navigation({ current }: { current: string }) {
         </label>
         {user.value && (
           <button type="button" class="quiet" disabled={logout.isBusy} onClick={logOut}>
-            Log out {user.value}
+            Log out {readableText(user.value)}
           </button>
         )}
         {logout.outcome.value.state !== "done" && <ActionStatus of={logout} />}

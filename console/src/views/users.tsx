@@ -6,6 +6,7 @@ import { type Bytes, OPEN_END, prefixEnd, readable } from "../bytes";
 import { user } from "../cluster";
 import { sliced } from "../pager";
 import { restText, textAddress } from "../route";
+import { matcher } from "../search";
 import { RefreshButton } from "./api";
 import { refreshes, useLoaded, usePager } from "./loading";
 import { Command, PageHeader, Section } from "./parts";
@@ -110,8 +111,7 @@ function NameList<Details>({ noun, own, details, column, only = "" }: ListProps<
     };
     return () => (names ??= list().catch(fallBack).catch(forget));
   }, [refreshes.value]);
-  const matches = (name: string) =>
-    search === undefined && only ? name === only : name.toLowerCase().includes(search?.toLowerCase() ?? "");
+  const matches = search === undefined && only ? (name: string) => name === only : matcher(search ?? "");
   const describe = (name: string): Promise<Row<Details>> =>
     details(name).then(
       (found) => ({ name, details: found }),

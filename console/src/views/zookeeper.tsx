@@ -95,7 +95,7 @@ function statFacts({ stat, session }: zookeeper.Znode): [string, string][] {
   return facts;
 }
 
-function ZnodeView({ path, znode }: { path: string; znode: zookeeper.Znode }) {
+function ZnodeView({ path, znode, readAtMs }: { path: string; znode: zookeeper.Znode; readAtMs: number }) {
   const data = znode.data && excerpt(znode.data);
   return (
     <>
@@ -105,7 +105,7 @@ function ZnodeView({ path, znode }: { path: string; znode: zookeeper.Znode }) {
         <p class="note">The ACL does not allow you to read the data.</p>
       )}
       <h3>Stat</h3>
-      <Facts facts={statFacts(znode)} class="listed" />
+      <Facts facts={[...statFacts(znode), ["Read at", format.timeOfDay(readAtMs)]]} class="listed" />
       <h3>ACL</h3>
       <ul class="grants" aria-label="ACL">
         {znode.acl.map(({ scheme, id, permissions }, at) => (
@@ -167,7 +167,7 @@ function Identities({ identities }: { identities: string[] | undefined }) {
 export function ZooKeeperPage() {
   const path = `/${restText.value.replace(/^\/+|\/+$/g, "")}`;
   const loaded = useLoaded(() => zookeeper.znode(path), [path, zookeeper.login.value]);
-  const { value, error } = loaded;
+  const { value, error, loadedAtMs = 0 } = loaded;
   const [search, setSearch] = useState("");
   // The znode whose children are listed. A znode without children is shown among its siblings.
   const [listed, setListed] = useState<string | undefined>(undefined);
@@ -191,7 +191,7 @@ export function ZooKeeperPage() {
         <article aria-label={`Znode ${shown(path)}`}>
           <h2 class="path">{shown(path)}</h2>
           <LoadStatus of={loaded} />
-          {value && <ZnodeView path={path} znode={value} />}
+          {value && <ZnodeView path={path} znode={value} readAtMs={loadedAtMs} />}
           {(value || error) !== undefined && <Identities identities={value?.identities} />}
         </article>
       </Detail>

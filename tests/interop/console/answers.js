@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { chromium } from "playwright-core";
 import { base64, call, dynamodb, endpoints, put, redis, zookeeper } from "./clients.js";
+import { block } from "./network.js";
 import { BROWSER, button, checkLooks, close, goTo, link, logIn, open, row, search } from "./support.js";
 
 const processes = process.env.MEMBER_PIDS.split(" ").map(Number);
@@ -46,6 +47,12 @@ async function release(browser) {
   await checkLooks(page, "refused-release");
 
   await button(lock, "Release").click();
+  await put("service", "", { lease: 0xc });
+  await button(question(page), "Release").click();
+  await lock.getByText("The keys of lease c have changed").waitFor();
+  await link(page, "service").waitFor();
+  await button(lock, "Release").click();
+  await question(page).getByText("job/c, service").waitFor();
   await button(question(page), "Release").dblclick();
   await page.getByText("Revoked lease c, which held job.").waitFor();
   assert.ok((await isAlive(0xb)) && !(await isAlive(0xc)));
@@ -103,12 +110,20 @@ async function searches(browser) {
   await search(page, "Search this subtree", "/app/config/db");
   await link(page, "/app/config/db").click();
   await page.getByRole("heading", { name: "/app/config/db" }).waitFor();
+  await page.getByText("Read at", { exact: true }).waitFor();
   await goTo(page, "DynamoDB");
   for (const [text, found, other] of [["zürich", "ann", "bob␣"], ["443", "bob␣", "ann"]]) {
     await search(page, "Search items", text);
     await button(page, other).waitFor({ state: "detached" });
     await button(page, found).waitFor();
   }
+  for (const name of ["bob", "bob "]) {
+    await call("auth/user/add", { name, options: { no_password: true } });
+  }
+  await goTo(page, "Users and roles");
+  await search(page, "Search users", "bob␣");
+  await page.getByText("1–1 of 1").waitFor();
+  await page.getByRole("region", { name: "List of users" }).getByText("bob␣").waitFor();
   await close(page);
 }
 
@@ -175,6 +190,30 @@ async function logoutAfterFailover(browser) {
   await close(page);
 }
 
+/** Tabs share their cookie, so a login in one changes the user of the others. */
+async function loginInOtherTab(browser) {
+  const page = await open(browser, endpoints[0], { address: "key//app/color" });
+  await logIn(page, "root");
+  await page.getByLabel("Editing").check();
+  await button(page, "Delete").click();
+  await question(page).waitFor();
+  await page.evaluate(() => fetch("api/login", { method: "POST", body: '{"name":"app","password":"secret"}' }));
+  await question(page).waitFor({ state: "detached" });
+  await button(page, "Log out app").waitFor();
+  await close(page);
+}
+
+async function loginWithoutMember(browser) {
+  const page = await open(browser, endpoints[0]);
+  await page.getByText("member m0").waitFor();
+  const unblock = await block(page, "**/console/**");
+  await page.getByRole("alert").getByText("This member does not respond.").waitFor();
+  await unblock();
+  await logIn(page, "app");
+  await button(page, "Log out app").waitFor();
+  await close(page);
+}
+
 async function failedLogout(browser) {
   const { page, cookie } = await rootAtOtherHost(browser);
   await page.route("**/api/logout", (route) => route.abort());
@@ -215,7 +254,8 @@ async function withoutMajority(browser) {
 
 const browser = await chromium.launch(BROWSER);
 try {
-  for (const part of [release, standing, searches, enableAuth, logoutAfterFailover, failedLogout, withoutMajority]) {
+  const sessions = [logoutAfterFailover, loginInOtherTab, loginWithoutMember, failedLogout, withoutMajority];
+  for (const part of [release, standing, searches, enableAuth, ...sessions]) {
     const begun = Date.now();
     await part(browser);
     console.log(`console: ${part.name}: ok, ${Math.round((Date.now() - begun) / 1000)} s`);

@@ -45,6 +45,22 @@ async function slowResponse(browser) {
   await close(page);
 }
 
+/** Regression: a form that was opened again took input during its write, whose end then discarded that input. */
+async function returnDuringWrite(browser) {
+  const page = await openDraft(browser, "return", "first");
+  const saving = await hold(page, WRITE);
+  await button(page, "Save").click();
+  await saving.received;
+  await goTo(page, "Overview");
+  await button(tray(page), "Continue").click();
+  await outcome(page.locator("article"), "busy", "Waiting for the member");
+  assert.ok(await button(page, "Save").isDisabled());
+  assert.ok(!(await page.getByLabel("New value").isEditable()));
+  saving.release();
+  await outcome(page.locator("article"), "done", "Saved.");
+  await close(page);
+}
+
 async function lostResponse(browser) {
   const page = await openDraft(browser, "lost", "first");
   await loseResponse(page, WRITE);
@@ -108,6 +124,9 @@ async function keptDraft(browser) {
   await page.getByLabel("Editing").uncheck();
   await tray(page).getByText("Unsaved changes to draft").waitFor();
   await checkLayouts(page, "tray");
+  await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
+  const footer = await page.locator("footer").boundingBox();
+  assert.ok(footer.y + footer.height < (await tray(page).boundingBox()).y, "the tray covers nothing for good");
   const asking = page.waitForEvent("dialog");
   await page.evaluate(() => void setTimeout(() => location.reload()));
   const prompt = await asking;
@@ -137,4 +156,12 @@ async function editable(browser) {
   await close(page);
 }
 
-export const outcomes = [slowResponse, lostResponse, lostImport, repeatedRequest, keptDraft, editable];
+export const outcomes = [
+  slowResponse,
+  returnDuringWrite,
+  lostResponse,
+  lostImport,
+  repeatedRequest,
+  keptDraft,
+  editable,
+];

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { base64, call, endpoints, get, put, remove } from "./clients.js";
+import { sendTwice } from "./network.js";
 import { button, checkLayouts, close, link, openEditing, outcome } from "./support.js";
 
 const question = (page, name) => page.getByRole("alertdialog", { name });
@@ -53,6 +54,25 @@ async function saveAfterSecondWriter(browser) {
   await close(page);
 }
 
+/** A key that is restored without its lease would block its lock for ever. */
+async function restoreLeasedKey(browser) {
+  await call("lease/grant", { ID: 0xb, TTL: 600 });
+  await put("/ask/lock/b", "holder", { lease: 0xb });
+  const page = await openEditing(browser, endpoints[0], "key//ask/lock/b");
+  await button(page, "Edit").click();
+  await call("lease/revoke", { ID: 0xb });
+  await button(page, "Save").click();
+  await question(page, "Create it again?").getByText("The key had lease b.").waitFor();
+  await page.keyboard.press("Escape");
+  await button(page.locator("form"), "Cancel").click();
+  await button(page, "Restore this version").click();
+  const asked = question(page, "Restore /ask/lock/b without its lease?");
+  await asked.getByText("it never expires").waitFor();
+  await button(asked, "Cancel").click();
+  assert.equal(await get("/ask/lock/b"), undefined);
+  await close(page);
+}
+
 /** A follower's page leads to the leader's, and a transfer is refused if the leader has changed since the question. */
 async function makeLeader(browser) {
   const { members } = await call("cluster/member/list", {});
@@ -75,6 +95,7 @@ async function makeLeader(browser) {
   await outcome(card("m0"), "refused", "Not leader");
   await card("m0").getByText("m1's page (no console)").waitFor();
   moveTo("m2");
+  await sendTwice(page, "**/transfer-leadership");
   await button(card("m0"), "Make leader").click();
   await button(asked, "Make leader").click();
   await outcome(card("m0"), "done", "Leadership was transferred to m0.");
@@ -108,4 +129,4 @@ async function allKeys(browser) {
   await close(page);
 }
 
-export const questions = [deleteAfterSecondWriter, saveAfterSecondWriter, makeLeader, allKeys];
+export const questions = [deleteAfterSecondWriter, saveAfterSecondWriter, restoreLeasedKey, makeLeader, allKeys];

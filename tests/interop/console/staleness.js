@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { base64, call, endpoints, put, redis, remove } from "./clients.js";
 import { block } from "./network.js";
-import { button, checkLayouts, close, goTo, link, open, openEditing, row, search } from "./support.js";
+import { button, checkLayouts, close, goTo, link, open, openEditing, outcome, row, search } from "./support.js";
 
 const [SERVING] = process.env.MEMBER_PIDS.split(" ").map(Number);
 const { UNUSED_URL } = process.env;
@@ -135,6 +135,12 @@ async function cutOffMember(browser) {
   assert.equal(await page.getByText(/majority is lost|lost majority|All is well/).count(), 0);
   await page.getByRole("region", { name: "Health" }).getByRole("link", { name: "m2" }).waitFor();
   await checkLayouts(page, "cut-off");
+  await page.evaluate(() => location.assign("#/prefix/names/"));
+  await page.getByText("What you see may be stale").waitFor();
+  await page.getByText("m1, m2: cannot reach m0: ").waitFor();
+  await button(page, "Export as YAML").click();
+  await outcome(page, "done", "newer changes may be missing from the file");
+  await goTo(page, "Overview");
   await throughOther("cluster/member/update", { ID: own.ID, peerURLs: own.peerURLs });
   await page.getByRole("heading", { name: "All is well" }).waitFor();
   await close(page);
