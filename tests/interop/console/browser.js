@@ -292,7 +292,7 @@ async function lostMajority(page, killed) {
   await page.getByText("Connection refused").first().waitFor();
   assert.equal(await page.getByText("leader", { exact: true }).count(), 0);
   await page.context().clearCookies();
-  await page.getByText(`m${last}: this member has no leader: it does not reach`).waitFor();
+  await page.getByRole("alert").getByText(`m${last}: this member has no leader: it does not reach`).waitFor();
 }
 
 async function failures(browser) {
