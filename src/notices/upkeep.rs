@@ -82,8 +82,8 @@ pub(super) fn leftovers(dirs: &[PathBuf]) -> Vec<Finding> {
     if !set_aside.is_empty() {
         set_aside.sort();
         findings.push(Finding {
-            remedy: "Delete it once the cluster is known to have the right data. After a reset by mistake, stop the \
-                     member, and run `quoratectl member reset --undo`"
+            remedy: "Delete it once the cluster is known to have the right data. If it comes from a reset by mistake, \
+                     stop the member, run `quoratectl member reset --undo`, and start it"
                 .to_owned(),
             ..warning("left_over", format!("data was set aside in {}", set_aside.join(", ")))
         });

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_client::Failure;
 
 use crate::client::{now, tls};
+use crate::terminal::paint::harmless;
 
 /// Explains a closed connection. etcd closes the connection without an error message if the client certificate is
 /// revoked.
@@ -70,7 +71,7 @@ impl Warnings {
         printed.retain(|_, at| at.elapsed() < REPEAT_AFTER);
         if printed.insert(line.to_owned(), now()).is_none() {
             // A closed standard error must not end a service.
-            writeln!(io::stderr(), "{line}").ok();
+            writeln!(io::stderr(), "{}", harmless(line.as_bytes())).ok();
         }
     }
 

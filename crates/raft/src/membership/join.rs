@@ -32,7 +32,7 @@ use crate::types::{LogId, MemberNode, StoredMembership};
 #[error(
     "no new member of the running cluster has the peer URLs {0}. Add this member first: etcdctl member \
      add NAME --peer-urls={0}; or, if it has lost its data, replace it: quoratectl member replace ID \
-     --peer-urls={0}"
+     --peer-urls={0}. If it was reset by mistake, run `quoratectl member reset --undo`"
 )]
 pub struct MemberNotAdded(String);
 
