@@ -41,6 +41,10 @@ pub const RANGE_STEP_BYTES_MAX: usize = 1024 * 1024;
 /// A Range briefly releases the state's lock after this many keys.
 pub const RANGE_STEP_KEYS_MAX: usize = 4096;
 
+/// A Range at an earlier revision examines this many keys in one step to count by what has changed since. If more has, it
+/// scans the whole range, for each page again.
+const COUNT_KEYS_MAX: usize = 8 * RANGE_STEP_KEYS_MAX;
+
 /// The index at a revision.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
@@ -58,7 +62,7 @@ pub enum SizeLimit {
     /// Stop once the pairs have at least this many bytes, and set `more`. This does not apply to pairs that have to be
     /// sorted first.
     Truncate(usize),
-    /// Like `Truncate`, but does not count the keys of the range, because counting at an earlier revision would scan
+    /// Like `Truncate`, but does not count the keys of the range, because counting at an earlier revision may scan
     /// the whole range.
     TruncateUncounted(usize),
 }
@@ -199,9 +203,13 @@ impl RangePlan {
         let range = KeyRange::new(&request.key, &request.range_end);
         let mut plan = RangePlan::empty(revision, request, limit);
         plan.free_cache_bytes = view.index.free_cache_bytes();
-        if revision == view.revision && !plan.is_counted {
-            (plan.count, plan.is_counted) = (view.index.count(range), true);
-            if plan.count == 0 || plan.query.count_only {
+        if !plan.is_counted {
+            let mut budget = COUNT_KEYS_MAX;
+            let count = view.index.count_at(range, revision, &mut budget);
+            plan.scanned_keys = COUNT_KEYS_MAX - budget;
+            plan.is_counted = count.is_some();
+            plan.count = count.unwrap_or(0);
+            if count.is_some_and(|count| count == 0 || plan.query.count_only) {
                 return plan;
             }
         }
@@ -583,7 +591,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{Options, Position, Response};
+    use crate::{Options, Position, Response, testing};
     use quorate_proto::etcdserverpb::PutRequest;
     use quorate_proto::quorate::command::{Command, command::Body};
     use quorate_storage::memory::Memory;
@@ -615,6 +623,36 @@ mod tests {
             state.continue_plan(&mut plan);
         }
         plan.finish(&**state.backend()).unwrap()
+    }
+
+    /// Regression: each page counted all later keys, so a paged read took quadratic time once any key had changed.
+    #[test]
+    fn page_at_an_earlier_revision_examines_only_what_has_changed() {
+        let mut state = State::latest();
+        let keys = COUNT_KEYS_MAX + 1000;
+        let change_all = |state: &mut State, step: usize, change: fn(&str) -> Command| {
+            let commands = (0..keys).step_by(step).map(|at| change(&format!("k{at:06}")));
+            for commands in Vec::from_iter(commands).chunks(1000) {
+                state.run_at(0, commands);
+            }
+        };
+        change_all(&mut state, 1, |key| testing::put(key, ""));
+        let page = RangeRequest {
+            key: "k000010".into(),
+            range_end: "l".into(),
+            revision: state.revision(),
+            limit: 10,
+            ..RangeRequest::default()
+        };
+        let expected = read(&state, &page, SizeLimit::Refuse(usize::MAX));
+        assert_eq!(expected.count, keys as i64 - 10);
+        change_all(&mut state, 10_000, testing::delete);
+        change_all(&mut state, 7000, |key| testing::put(&format!("{key}+"), ""));
+        assert!(state.range(&page).unwrap().scanned_keys() < 1000);
+        assert_eq!(read(&state, &page, SizeLimit::Refuse(usize::MAX)), expected);
+        change_all(&mut state, 20, testing::delete);
+        assert!(!state.range(&page).unwrap().is_complete(), "too much has changed for one step");
+        assert_eq!(read(&state, &page, SizeLimit::Refuse(usize::MAX)), expected);
     }
 
     /// Regression: the whole store was collected in memory before its size was checked.

@@ -71,6 +71,43 @@ impl Index {
         }
     }
 
+    /// The number of keys in `range` that were live at `revision`. It corrects [`Index::count`] by the keys that have
+    /// changed since, and takes the entries that it examines from `budget`. `None` if that does not suffice.
+    pub(crate) fn count_at(
+        &self,
+        range: KeyRange<'_>,
+        revision: i64,
+        budget: &mut usize,
+    ) -> Option<i64> {
+        let (start, end) = match range {
+            KeyRange::Key(key) => {
+                return Some(i64::from(
+                    self.get(key).and_then(|it| it.live_at(revision)).is_some(),
+                ));
+            }
+            KeyRange::Span { start, end } => (start, end),
+        };
+        let mut count = Some(self.count(range));
+        let has_changed = |summary: &Summary| summary.modified > revision;
+        if !has_changed(&self.tree.summary()) {
+            return count;
+        }
+        // The visit also breaks at the end of the range, so `count` tells why it has ended.
+        let _ended = self.tree.visit(Span { start, end }, &has_changed, &mut |entry| {
+            let (Some(sum), 1..) = (&mut count, *budget) else {
+                count = None;
+                return ControlFlow::Break(());
+            };
+            *budget -= 1;
+            let latest = entry.latest();
+            if latest.main > revision {
+                *sum += i64::from(entry.live_at(revision).is_some()) - i64::from(latest.is_live());
+            }
+            ControlFlow::Continue(())
+        });
+        count
+    }
+
     /// An upper bound for the number of entries in `range`, including deleted keys. The bound is at most twice the
     /// actual number.
     ///
@@ -96,13 +133,14 @@ impl Index {
         traversal: Traversal,
         mut visit: impl FnMut(&Entry) -> ControlFlow<()>,
     ) {
+        let wanted = |summary: &Summary| !traversal.live_only || summary.live > 0;
         let flow = match range {
             KeyRange::Key(key) => self.get(key).map_or(ControlFlow::Continue(()), visit),
             KeyRange::Span { start, end } if traversal.backwards => {
-                self.tree.visit_backwards(Span { start, end }, traversal.live_only, &mut visit)
+                self.tree.visit_backwards(Span { start, end }, &wanted, &mut visit)
             }
             KeyRange::Span { start, end } => {
-                self.tree.visit(Span { start, end }, traversal.live_only, &mut visit)
+                self.tree.visit(Span { start, end }, &wanted, &mut visit)
             }
         };
         match flow {

@@ -3,6 +3,7 @@
 //! Each inner node keeps a [`Summary`] of every child. So counting the live keys before a key takes O(log n), and
 //! traversals can skip subtrees:
 //! - Reads at the current revision skip subtrees that have only tombstones.
+//! - A count at an earlier revision skips subtrees that have not changed since.
 //! - Compaction skips subtrees that have no versions to remove.
 //! - Eviction skips subtrees that have no cached pairs.
 //! - A search by create revision skips subtrees that cannot contain a better match.
@@ -27,6 +28,8 @@ pub(super) struct Summary {
     pub(super) garbage: i64,
     /// The number of keys with a cached pair.
     pub(super) cached: i64,
+    /// The revision of the latest change.
+    pub(super) modified: i64,
     /// The create revisions of the live keys.
     pub(super) created: CreationBounds,
 }
@@ -39,6 +42,7 @@ impl Summary {
             live: i64::from(is_live),
             garbage: i64::from(entry.has_garbage()),
             cached: i64::from(entry.cached_len() > 0),
+            modified: latest.main,
             created: if is_live {
                 CreationBounds::of(latest.create_revision)
             } else {
@@ -53,6 +57,7 @@ impl AddAssign for Summary {
         self.live += other.live;
         self.garbage += other.garbage;
         self.cached += other.cached;
+        self.modified = self.modified.max(other.modified);
         self.created = self.created.and(other.created);
     }
 }
@@ -71,6 +76,8 @@ impl Change {
         summary.live += after.live - before.live;
         summary.garbage += after.garbage - before.garbage;
         summary.cached += after.cached - before.cached;
+        debug_assert!(before.modified <= after.modified, "versions are only added at the end");
+        summary.modified = summary.modified.max(after.modified);
         if before.created == after.created {
             return;
         }
@@ -175,30 +182,30 @@ impl Tree {
 
     /// Visits the entries of `span` in key order until `visit` breaks.
     ///
-    /// `live_only` skips subtrees without live keys. Individual tombstones in other subtrees are still visited.
+    /// Skips the subtrees that are not `wanted`, but visits all entries of the others.
     pub(super) fn visit(
         &self,
         span: Span<'_>,
-        live_only: bool,
+        wanted: &impl Fn(&Summary) -> bool,
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         if span.ends_before(span.start) {
             return ControlFlow::Continue(());
         }
-        self.root.visit(span, live_only, visit)
+        self.root.visit(span, wanted, visit)
     }
 
     /// Like [`Tree::visit`], in reverse order.
     pub(super) fn visit_backwards(
         &self,
         span: Span<'_>,
-        live_only: bool,
+        wanted: &impl Fn(&Summary) -> bool,
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         if span.ends_before(span.start) {
             return ControlFlow::Continue(());
         }
-        self.root.visit_backwards(span, live_only, visit)
+        self.root.visit_backwards(span, wanted, visit)
     }
 
     /// The live entry of `span` that `order` selects.
@@ -287,7 +294,7 @@ impl Node {
     fn visit(
         &self,
         span: Span<'_>,
-        live_only: bool,
+        wanted: &impl Fn(&Summary) -> bool,
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
@@ -305,8 +312,8 @@ impl Node {
                     if at > start && span.ends_before(&child.first) {
                         return ControlFlow::Break(());
                     }
-                    if !(live_only && child.summary.live == 0) {
-                        child.node.visit(span, live_only, visit)?;
+                    if wanted(&child.summary) {
+                        child.node.visit(span, wanted, visit)?;
                     }
                 }
             }
@@ -317,7 +324,7 @@ impl Node {
     fn visit_backwards(
         &self,
         span: Span<'_>,
-        live_only: bool,
+        wanted: &impl Fn(&Summary) -> bool,
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
@@ -333,8 +340,8 @@ impl Node {
             Node::Inner(children) => {
                 let last = span.end.map_or(children.len() - 1, |end| child_of(children, end));
                 for (at, child) in children[..=last].iter().enumerate().rev() {
-                    if !(live_only && child.summary.live == 0) {
-                        child.node.visit_backwards(span, live_only, visit)?;
+                    if wanted(&child.summary) {
+                        child.node.visit_backwards(span, wanted, visit)?;
                     }
                     if at > 0 && *child.first <= *span.start {
                         return ControlFlow::Break(());

@@ -60,9 +60,9 @@ fn collect(tree: &Tree, span: Span<'_>, backwards: bool) -> Vec<Vec<u8>> {
         ControlFlow::Continue(())
     };
     let _walked = if backwards {
-        tree.visit_backwards(span, true, &mut visit)
+        tree.visit_backwards(span, &|summary| summary.live > 0, &mut visit)
     } else {
-        tree.visit(span, true, &mut visit)
+        tree.visit(span, &|summary| summary.live > 0, &mut visit)
     };
     keys
 }
