@@ -15,6 +15,7 @@
 mod records;
 mod undo;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use siphasher::sip::SipHasher13;
@@ -45,6 +46,25 @@ pub(crate) fn cursor(random: u64) -> u64 {
 /// The bucket from which `bucket` was split.
 fn split_from(bucket: usize) -> usize {
     bucket - (1 << bucket.ilog2())
+}
+
+/// The number of `items` with a lower hash than `hash`. A bucket has few items, and they are rarely in the processor's
+/// cache. Counting loads them all at once, whereas a binary search would wait for each in turn.
+fn count_below<T>(items: &[Item<T>], hash: u64) -> usize {
+    items.iter().filter(|item| item.hash < hash).count()
+}
+
+/// The position of an element in a bucket, or else the position at which it has to be inserted.
+fn search<T: Named>(items: &[Item<T>], hash: u64, name: &[u8]) -> Result<usize, usize> {
+    let mut at = count_below(items, hash);
+    while let Some(item) = items.get(at).filter(|item| item.hash == hash) {
+        match item.it.name().cmp(name) {
+            Ordering::Less => at += 1,
+            Ordering::Equal => return Ok(at),
+            Ordering::Greater => break,
+        }
+    }
+    Err(at)
 }
 
 /// An element that a table finds by its name.
@@ -206,13 +226,7 @@ impl<T: Named + Clone> Table<T> {
 
     fn place(&self, hash: u64, name: &[u8]) -> (usize, Result<usize, usize>) {
         let at = self.bucket_of(hash);
-        let items = &self.buckets[at].items;
-        (
-            at,
-            items.binary_search_by(|item| {
-                item.hash.cmp(&hash).then_with(|| item.it.name().cmp(name))
-            }),
-        )
+        (at, search(&self.buckets[at].items, hash, name))
     }
 
     pub(crate) fn get(&self, hash: u64, name: &[u8]) -> Option<&T> {
@@ -454,6 +468,18 @@ mod tests {
         let all: Vec<_> =
             table.iter().map(|item| ((item.hash, item.it.0.clone()), item.it.1)).collect();
         assert_eq!(all, map.into_iter().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn names_with_equal_hashes_are_ordered_by_name() {
+        let mut table = Names::new();
+        for (hash, name) in [(5, b"d"), (9, b"a"), (5, b"b"), (1, b"z"), (5, b"c")] {
+            assert!(table.insert(hash, (name[..].into(), 0)).is_none());
+        }
+        let names: Vec<u8> = table.iter().map(|item| item.it.name()[0]).collect();
+        assert_eq!(names, b"zbcda");
+        let is_found = |name: &[u8; 1]| table.get(5, name).is_some();
+        assert_eq!([b"a", b"b", b"d", b"e"].map(is_found), [false, true, true, false]);
     }
 
     #[test]
