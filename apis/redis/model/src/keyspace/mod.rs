@@ -270,6 +270,17 @@ impl Keyspace {
         &self.databases[self.database_index(number)]
     }
 
+    /// Hints that the keys `names` of database `number` will be used next. It has no effect on any result.
+    pub fn prefetch<'n>(&self, number: usize, names: impl Iterator<Item = &'n [u8]>) {
+        /// Hashing a longer name twice would cost more than the hint saves.
+        const NAME_BYTES_MAX: usize = 128;
+        /// More keys would push each other out of the cache.
+        const NAMES_MAX: usize = 1024;
+        let names = names.take(NAMES_MAX).filter(|name| name.len() <= NAME_BYTES_MAX);
+        let hashes: Vec<u64> = names.map(|name| self.hash(name)).collect();
+        self.database(number).table.prefetch(&hashes);
+    }
+
     /// Whether nothing was ever stored here.
     pub fn is_unused(&self) -> bool {
         self.metadata == Metadata::default()

@@ -163,6 +163,11 @@ impl State {
         is_atomic: bool,
     ) -> Vec<Reply> {
         let mut replies = Replies::default();
+        if let [first, _, ..] = &redis.commands[..] {
+            // Most commands name their key first, and most pipelines use one database.
+            let keys = redis.commands.iter().filter_map(|it| it.arguments.get(1));
+            self.models.redis.model.prefetch(database(first.database), keys.map(|key| &key[..]));
+        }
         let mut began = self.redis(0, 0, 0).stopwatch();
         for it in &redis.commands {
             if !is_atomic && self.defers_redis(std::slice::from_ref(it)) {

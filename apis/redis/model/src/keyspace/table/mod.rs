@@ -229,6 +229,19 @@ impl<T: Named + Clone> Table<T> {
         (at, search(&self.buckets[at].items, hash, name))
     }
 
+    /// Loads the elements with these hashes into the processor's cache.
+    ///
+    /// A look-up waits for three loads in a row: the bucket, its items and the name. This does each step for all hashes
+    /// before the next, so that the waits overlap.
+    pub(crate) fn prefetch(&self, hashes: &[u64]) {
+        let buckets: Vec<&[Item<T>]> =
+            hashes.iter().map(|hash| &self.buckets[self.bucket_of(*hash)].items[..]).collect();
+        let places: Vec<usize> =
+            buckets.iter().zip(hashes).map(|(items, hash)| count_below(items, *hash)).collect();
+        let items = buckets.iter().zip(places).filter_map(|(items, at)| items.get(at));
+        std::hint::black_box(items.map(|item| item.it.name().len()).sum::<usize>());
+    }
+
     pub(crate) fn get(&self, hash: u64, name: &[u8]) -> Option<&T> {
         let (bucket, place) = self.place(hash, name);
         place.ok().map(|at| &self.buckets[bucket].items[at].it)
