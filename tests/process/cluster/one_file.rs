@@ -620,3 +620,27 @@ async fn init_names_a_member_that_the_others_cannot_reach() {
     let repeated = init().unwrap();
     assert!(repeated.contains(&format!("{third} does not serve")), "{repeated}");
 }
+
+/// Regression: the members that were reset advised continuing with the third, which may lack their writes, and `top`
+/// failed if it asked one of them for the list.
+#[tokio::test]
+#[ignore = "slow"]
+async fn members_that_were_reset_name_the_way_back_beside_one_with_data() {
+    let mut machines = Machines::formed("123").await;
+    for machine in ['1', '2', '3'] {
+        machines.member(machine).until_ready().await;
+    }
+    for machine in ['1', '2', '3'] {
+        machines.member(machine).kill().await;
+    }
+    for machine in ['1', '2'] {
+        let line = format!("member reset --data-dir={}", machines.data_dir(machine).display());
+        ctl(&machines.endpoints("1"), &line);
+    }
+    "123".chars().for_each(|machine| machines.launch(machine, "123"));
+    let line = machines.member('1').until_line("the other members have no majority", TIMEOUT).await;
+    assert!(line.find("reset --undo").unwrap() < line.find("continue-alone").unwrap(), "{line}");
+    machines.member('3').until_line("has had no leader since it started", TIMEOUT).await;
+    let screen = ctl(&machines.endpoints("123"), "top --interval=1ms --command-timeout=2s");
+    assert!(screen.contains("data was set aside") && screen.contains(" waiting "), "{screen}");
+}

@@ -174,9 +174,10 @@ fn join_obstacle(failures: &Failures) -> String {
         );
     }
     format!(
-        "the members at the listed peer URLs have no leader ({failures}). Start the members that are down; during a \
-         restore, start the restored one, and run `quoratectl member reset` on all others. Only if the cluster cannot \
-         regain a majority, run `quoratectl member continue-alone` on the member with the newest data, or start it \
+        "the members at the listed peer URLs have no leader ({failures}). Start the members that are down. If this \
+         member was reset by mistake, it may have had the newest writes: stop it, and run `quoratectl member reset --undo`. \
+         During a restore, start the restored one, and run `quoratectl member reset` on all others. Only if the cluster \
+         cannot regain a majority, run `quoratectl member continue-alone` on the member with the newest data, or start it \
          once with --force-new-cluster, and add this member again"
     )
 }

@@ -71,9 +71,11 @@ enum Obstacle {
     )]
     NoOthers,
     #[error(
-        "the other members have no majority ({0}). Start those that are down. During a restore, give the restored member \
-         the same list and token as this one, and run `quoratectl member reset` on all others. Only if they cannot regain \
-         a majority, run `quoratectl member continue-alone` on the one with the newest data, and add this member again"
+        "the other members have no majority ({0}). Start those that are down. If this member was reset by mistake, it may \
+         have had the newest writes: stop it, and run `quoratectl member reset --undo`. During a restore, give the restored \
+         member the same list and token as this one, and run `quoratectl member reset` on all others. Only if they cannot \
+         regain a majority, run `quoratectl member continue-alone` on the one with the newest data, and add this member \
+         again"
     )]
     NoMajority(Failures),
     #[error("no member with a leader has reported whether the member {0} has run before")]
