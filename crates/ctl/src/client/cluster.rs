@@ -308,7 +308,7 @@ impl Client {
     /// The notices of the only endpoint. If the client `is_logged_in`, root also gets the names of clients.
     pub(crate) async fn notices_of_endpoint(&self, is_logged_in: bool) -> Option<NoticesResponse> {
         match is_logged_in {
-            true => notices::read(self.library.session(None)).await,
+            true => notices::read(self.library.session(None), self.command_timeout).await,
             false => self.notices().await.pop(),
         }
     }

@@ -14,16 +14,17 @@ use crate::terminal::paint::readable;
 /// Slower members are left out. One that has restarted without a majority delays each connection by 300 ms.
 const TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Asks the member of `session`. `None` if it does not respond in time, or is an etcd.
+/// Asks the member of `session`. `None` if it does not respond within `limit`, or is an etcd.
 pub(super) async fn read(
     session: impl Future<Output = Result<Session, quorate_client::Error>>,
+    limit: Duration,
 ) -> Option<NoticesResponse> {
     let call = async {
         let session = session.await.ok()?;
         let request = session.request(NoticesRequest {});
         OperateClient::new(session.channel).notices(request).await.ok()
     };
-    let mut response = timeout(TIMEOUT, Box::pin(call)).await.ok()??.into_inner();
+    let mut response = timeout(limit, Box::pin(call)).await.ok()??.into_inner();
     // Names and errors may contain anything.
     let notices = response.notices.iter_mut();
     let texts = notices.flat_map(|it| [&mut it.text, &mut it.remedy, &mut it.command]);
@@ -35,7 +36,8 @@ pub(super) async fn read(
 
 /// Asks all endpoints of `client`.
 pub(super) async fn read_all(client: &quorate_client::Client) -> Vec<NoticesResponse> {
-    let reads = (0..client.endpoints().count()).map(|number| read(client.session_at(number)));
+    let reads =
+        (0..client.endpoints().count()).map(|number| read(client.session_at(number), TIMEOUT));
     join_all(reads).await.into_iter().flatten().collect()
 }
 

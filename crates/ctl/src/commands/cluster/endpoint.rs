@@ -274,7 +274,8 @@ async fn status_errors(client: &Client) -> Vec<String> {
         MaintenanceClient::new(session.channel).status(request).await
     });
     let mut errors = status.await.unwrap_or_default().errors;
-    errors.retain(|error| error != NO_LEADER);
+    // A member whose data differs, but that still serves, is not known to be the wrong one.
+    errors.retain(|error| error != NO_LEADER && !error.starts_with("the data of "));
     errors
 }
 

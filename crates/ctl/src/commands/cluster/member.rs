@@ -117,8 +117,8 @@ enum MemberVerb {
     },
     /// Form a new, empty cluster of the waiting members. Do not automate this, or an empty cluster could replace a lost one
     ///
-    /// All endpoints and all hosts in their list must respond, and none may have data. With TLS, it needs the certificate
-    /// of root. A running cluster is left as it is.
+    /// All endpoints and all hosts in their list must respond, and none may have data. With --client-cert-auth, it needs
+    /// the certificate of root. A running cluster is left as it is.
     Init {
         /// Instead, only permit the started member with this data directory to form one; run that on each machine
         #[arg(long, value_name = "DIR")]

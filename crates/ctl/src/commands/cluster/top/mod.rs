@@ -157,9 +157,9 @@ impl<'a> Top<'a> {
             top.assume_members(clients);
             return Ok(top);
         }
-        // A failure to list the members is fatal, except if the login timed out and at least one member has responded.
+        // A failure to list the members is fatal, unless it has timed out and at least one member has responded.
         if let Err(error) = top.refresh().await {
-            if top.endpoints.is_empty() || !client.has_password() || !error.is_late() {
+            if top.endpoints.is_empty() || !error.is_late() {
                 return Err(error);
             }
             top.assume_members(clients);
@@ -170,7 +170,7 @@ impl<'a> Top<'a> {
     }
 
     /// Treats the endpoints given on the command line as the members. This is a fallback for a cluster without a
-    /// majority, where logins fail and the real list of members therefore cannot be read.
+    /// majority, where the real list cannot be read if logins fail, or the call goes to a waiting member.
     fn assume_members(&mut self, clients: Vec<(String, Client)>) {
         for (number, (endpoint, client)) in (0..).zip(clients) {
             let known = self.endpoints.iter().find(|(_, known)| **known == endpoint);

@@ -33,6 +33,16 @@ const ENTER: &[u8] = b"\x1b[?1049h\x1b[?25l";
 /// Returns to the main screen.
 const LEAVE: &[u8] = b"\x1b[?25h\x1b[?1049l";
 
+/// The rows of a screen that have neither a notice nor a member: the heads, the empty lines, and the foot.
+const FRAME_ROWS: usize = 7;
+
+/// The size of a screen in characters.
+#[derive(Clone, Copy)]
+struct Size {
+    columns: usize,
+    rows: usize,
+}
+
 /// The state of all members at one moment.
 #[derive(Default)]
 pub(super) struct ClusterState {
@@ -249,9 +259,9 @@ impl ClusterState {
         })
     }
 
-    /// All lines as plain text, each with the colour in which it is to be printed. A pipe has no `columns`.
-    fn lines(&self, columns: Option<usize>) -> Vec<(Option<Paint>, String)> {
-        let is_screen = columns.is_some();
+    /// All lines as plain text, each with the colour in which it is to be printed. A pipe has no `screen`.
+    fn lines(&self, screen: Option<Size>) -> Vec<(Option<Paint>, String)> {
+        let is_screen = screen.is_some();
         let answering = self.rows.iter().filter(|row| !row.is_silent()).count();
         let rate = self.revisions_per_second.map(|rate| format!(" (+{rate:.0}/s)"));
         let head = format!(
@@ -266,7 +276,7 @@ impl ClusterState {
         {
             lines.push((None, format!("feature level {level}")));
         }
-        lines.extend(self.problem_lines(columns));
+        lines.extend(self.problem_lines(screen));
         let table = if is_screen {
             let cells: Vec<_> = self.rows.iter().map(Row::load_cells).collect();
             aligned(&LOAD_COLUMNS, &cells, &[0, 1, 2])
@@ -293,8 +303,8 @@ impl ClusterState {
         lines
     }
 
-    /// The problems and notices. On a screen, they are wrapped, so that no remedy is cut off.
-    fn problem_lines(&self, columns: Option<usize>) -> Vec<(Option<Paint>, String)> {
+    /// The problems and notices. On a screen, they are wrapped, and leave room for the first table.
+    fn problem_lines(&self, screen: Option<Size>) -> Vec<(Option<Paint>, String)> {
         let problems = self.problems.iter().map(|it| (Paint::Bad, format!("problem: {it}")));
         let notices = self.notices.iter().map(|it| match it.notice.is_critical {
             true => (Paint::Bad, format!("problem: {it}")),
@@ -302,8 +312,14 @@ impl ClusterState {
         });
         let mut lines = Vec::new();
         for (paint, text) in problems.chain(notices) {
-            let wrapped = wrap(&text, columns.unwrap_or(usize::MAX));
+            let wrapped = wrap(&text, screen.map_or(usize::MAX, |size| size.columns));
             lines.extend(wrapped.into_iter().map(|line| (Some(paint), line)));
+        }
+        let room = |size: Size| size.rows.saturating_sub(FRAME_ROWS + self.rows.len()).max(2);
+        if let Some(room) = screen.map(room).filter(|room| lines.len() > *room) {
+            lines.truncate(room - 1);
+            lines
+                .push((Some(Paint::Faint), "`quoratectl top | cat` prints all notices".to_owned()));
         }
         lines
     }
@@ -383,7 +399,7 @@ impl<'a> Canvas<'a> {
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col, size.ws_row));
         self.out.write_all(b"\x1b[H")?;
         let is_painted = paint::is_wanted();
-        let mut lines = state.lines(Some(columns.into()));
+        let mut lines = state.lines(Some(Size { columns: columns.into(), rows: rows.into() }));
         // The last row stays empty, or the screen would scroll.
         lines.truncate(usize::from(rows.saturating_sub(3)));
         lines.extend([(None, String::new()), (Some(Paint::Faint), "q quits".to_owned())]);
@@ -425,7 +441,14 @@ mod tests {
         let line = "m1: the disk is slow. Look for competing programs";
         assert_eq!(state.to_json()["problems"], json!([line]));
         assert_eq!(state.lines(None)[1].1, format!("warning: {line}"));
-        let wrapped = Vec::from_iter(state.problem_lines(Some(30)).into_iter().map(|it| it.1));
-        assert_eq!(wrapped, ["warning: m1: the disk is slow.", "  Look for competing programs"]);
+        let on_screen = |columns, rows| {
+            let lines = state.problem_lines(Some(Size { columns, rows }));
+            Vec::from_iter(lines.into_iter().map(|(_, line)| line))
+        };
+        assert_eq!(
+            on_screen(30, 24),
+            ["warning: m1: the disk is slow.", "  Look for competing programs"]
+        );
+        assert_eq!(on_screen(12, 9), ["warning: m1:", "`quoratectl top | cat` prints all notices"]);
     }
 }
