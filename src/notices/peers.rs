@@ -43,7 +43,7 @@ fn diagnose(peers: &[Peer], has_leader: bool, as_leader: Option<&FaultTolerance>
             _ => "Bring back the members that are missing, and stop no other one until then",
         };
         let finding = warning("no_failure_tolerated", "the next failure stops writes");
-        findings.push(Finding { remedy: remedy.to_owned(), ..finding });
+        findings.insert(0, Finding { remedy: remedy.to_owned(), ..finding });
     }
     let followers = as_leader.iter().flat_map(|known| &known.members);
     let late = followers.filter(|it| it.is_present && it.entries_behind > ENTRIES_BEHIND_MAX);
@@ -141,9 +141,9 @@ mod tests {
             ("vv", "no_failure_tolerated"),
             ("vvv", ""),
             ("vvvr", "left_over"),
-            ("vvd", "unreachable no_failure_tolerated"),
-            ("vvdl", "unreachable not_started no_failure_tolerated"),
-            ("vvvd", "unreachable no_failure_tolerated"),
+            ("vvd", "no_failure_tolerated unreachable"),
+            ("vvdl", "no_failure_tolerated unreachable not_started"),
+            ("vvvd", "no_failure_tolerated unreachable"),
             ("vvvvd", "unreachable"),
         ] {
             let findings = diagnose(&cluster(letters), true, None);

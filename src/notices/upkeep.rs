@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_base::config::Url;
-use quorate_base::data_dir::names::PREPARED_RESTORE;
+use quorate_base::data_dir::names::{OLD_PREFIX, PREPARED_RESTORE};
 use quorate_base::data_dir::{is_set_aside, names_in};
 use quorate_base::metrics::Process;
 use quorate_base::notices::Finding;
@@ -62,11 +62,14 @@ pub(super) fn stopped_backups(records: &[BackupRecord], now_ms: u64) -> Vec<Find
 pub(super) fn leftovers(dirs: &[PathBuf]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut set_aside = Vec::new();
+    let mut may_be_from_reset = false;
     for dir in dirs {
         // A directory that cannot be read has consequences that other notices report.
         for name in names_in(dir).unwrap_or_default() {
             let path = dir.join(&name);
             if is_set_aside(&name) {
+                let time = name.to_str().and_then(|name| name.strip_prefix(OLD_PREFIX));
+                may_be_from_reset |= time.is_some_and(|it| it.starts_with(char::is_numeric));
                 set_aside.push(path.display().to_string());
             } else if name == PREPARED_RESTORE {
                 findings.push(Finding {
@@ -81,10 +84,13 @@ pub(super) fn leftovers(dirs: &[PathBuf]) -> Vec<Finding> {
     }
     if !set_aside.is_empty() {
         set_aside.sort();
+        let mut remedy = "Delete it once the cluster is known to have the right data".to_owned();
+        if may_be_from_reset {
+            remedy += ". If it comes from a reset by mistake, stop the member, run `quoratectl member reset --undo`, and \
+                       start it";
+        }
         findings.push(Finding {
-            remedy: "Delete it once the cluster is known to have the right data. If it comes from a reset by mistake, \
-                     stop the member, run `quoratectl member reset --undo`, and start it"
-                .to_owned(),
+            remedy,
             ..warning("left_over", format!("data was set aside in {}", set_aside.join(", ")))
         });
     }
@@ -107,7 +113,8 @@ pub(super) fn outdated(listed: &[Url], peers: &[Peer]) -> Option<Finding> {
     let hosts = Url::hosts_of(voters().filter_map(|voter| voter.node.peer_urls.first()));
     let text = format!("--quorate-members differs from the voters, which are {}", hosts.join(","));
     Some(Finding {
-        remedy: "A restore and a start without data rely on that list. Correct it, and restart the members one at a time"
+        remedy: "A restore and a start without data rely on that list. If it is right, make it the cluster's with \
+                 `quoratectl member apply`. Otherwise correct it, and restart the members one at a time"
             .to_owned(),
         delay: FAILOVER_TIME,
         ..warning("outdated_list", text)

@@ -136,21 +136,23 @@ impl<'a> ClientPorts<'a> {
     /// Keeps the phase of a member that is not ready up to date, and reports each change.
     async fn explain_wait(&mut self) -> std::convert::Infallible {
         sleep(START_TIME).await;
-        notify::status(CATCHING_UP);
+        let mut status = notify::Status::default();
         loop {
             let phase = self.restriction().await.map_or(Phase::Starting, Phase::Restricted);
             if phase != *self.phase.borrow() {
                 self.phase.send_replace(phase.clone());
                 self.board().post(Source::Restriction, notice_of(&phase).into_iter().collect());
-                if let Phase::Restricted(restriction) = phase {
+                if let Phase::Restricted(restriction) = &phase {
                     self.accept(|protocol| protocol.other_clients().is_none());
                     let revision = self.member.reads.revision();
                     tracing::warn!(revision, "{}", restriction.reason());
-                    notify::status(restriction.reason());
-                } else {
-                    notify::status(CATCHING_UP);
                 }
             }
+            let waits_for = match &phase {
+                Phase::Restricted(restriction) => restriction.reason(),
+                Phase::Starting | Phase::Ready => CATCHING_UP,
+            };
+            status.show(&self.board().findings(), Some(waits_for));
             sleep(PHASE_POLL).await;
         }
     }

@@ -237,7 +237,7 @@ impl Server {
         let waits_for_operator = config.self_repair || import::restore::is_unfinished(&config);
         let prepared = tokio::select! {
             prepared = Box::pin(boot.prepare(serve)) => prepared,
-            never = notify::report_wait(&api.waiting, waits_for_operator) => match never {},
+            never = notify::report_wait(&api.waiting, &metrics.notices, waits_for_operator) => match never {},
             () = waiting::until_listed(&config), if owner.is_none() => return Ok(ExitReason::Restart),
             signal = Signals::first_of(&mut signals) => return Ok(ExitReason::Signal(signal)),
         };

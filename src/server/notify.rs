@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use quorate_base::notices::{Finding, Sentences};
+use quorate_base::notices::{Board, Finding, Sentences};
 use quorate_member::Member;
 use quorate_raft::{Node, Problem, Waiting};
 
@@ -33,23 +33,45 @@ fn status_message(text: &str) -> String {
     format!("STATUS={}", quorate_base::logging::escape_controls(text))
 }
 
+/// Keeps the status up to date. All users of the machine can read it.
+#[derive(Default)]
+pub(super) struct Status {
+    /// `None` before the first one, which is sent even if it is empty, because it replaces that of the previous phase.
+    shown: Option<String>,
+}
+
+impl Status {
+    /// Shows `findings`, and then what the start `waits_for`, unless one of them says that.
+    pub(super) fn show(&mut self, findings: &[Finding], waits_for: Option<&str>) {
+        let describe = |finding: &Finding| Sentences(&finding.to_notice(false)).to_string();
+        let mut parts = Vec::from_iter(findings.iter().map(describe));
+        let is_new = |text: &&str| findings.iter().all(|finding| finding.text != *text);
+        parts.extend(waits_for.filter(is_new).map(str::to_owned));
+        let text = parts.join(" | ");
+        if self.shown.as_ref() != Some(&text) {
+            status(&text);
+            self.shown = Some(text);
+        }
+    }
+}
+
 /// Reports what the start waits for, if it takes long. Never returns.
 ///
 /// With `waits_for_operator`, a long wait also ends the unit's start. Otherwise it would block the boot, or the
 /// provisioning run whose next step ends the wait.
-pub(super) async fn report_wait(waiting: &Waiting, waits_for_operator: bool) -> Infallible {
+pub(super) async fn report_wait(
+    waiting: &Waiting,
+    board: &Board,
+    waits_for_operator: bool,
+) -> Infallible {
     let show_reasons = async {
         tokio::time::sleep(WAIT_MIN).await;
-        let mut reasons = waiting.watch();
+        let mut status = Status::default();
         loop {
-            status(
-                reasons
-                    .borrow_and_update()
-                    .as_deref()
-                    .unwrap_or("checking the data, and asking the other members about it"),
-            );
-            // Cannot fail, because `waiting` has the sender.
-            reasons.changed().await.ok();
+            let reason = waiting.reason();
+            let checking = "checking the data, and asking the other members about it";
+            status.show(&board.findings(), Some(reason.as_deref().unwrap_or(checking)));
+            tokio::time::sleep(notices::TICK).await;
         }
     };
     let end_start = async {
@@ -73,19 +95,12 @@ pub(super) async fn report_ready(node: &Node) {
     notify("READY=1");
 }
 
-/// Keeps the status equal to the notices of `member`. All users of the machine can read it.
+/// Keeps the status equal to the notices of `member`.
 pub(super) async fn show_notices(member: &Member) -> Infallible {
     let mut health = member.node().health.watch();
-    // The first status is sent even if it is empty, because it replaces that of the start.
-    let mut shown = None;
+    let mut status = Status::default();
     while env::var_os("NOTIFY_SOCKET").is_some() {
-        let describe = |finding: &Finding| Sentences(&finding.to_notice(false)).to_string();
-        let findings = notices::current(member, member.node().peers().metrics());
-        let text = Vec::from_iter(findings.iter().map(describe)).join(" | ");
-        if shown.as_ref() != Some(&text) {
-            status(&text);
-            shown = Some(text);
-        }
+        status.show(&notices::current(member, member.node().peers().metrics()), None);
         // Do not wait for a tick if the health changes: a damaged member may restart before it.
         drop(tokio::time::timeout(notices::TICK, health.changed()).await);
     }

@@ -7,7 +7,6 @@ use quorate_base::config::{Config, ThisMachine};
 use quorate_raft::Node;
 use quorate_tasks as tasks;
 
-use super::notify;
 use crate::api::waiting::WaitingApi;
 
 /// The interval at which a machine that is missing from its list resolves the hosts again.
@@ -65,7 +64,6 @@ pub(super) async fn explain_level(node: &Node, api: &WaitingApi) -> Infallible {
         if let Some(reason) = obstacle.as_ref().filter(|_| obstacle != reported) {
             tracing::warn!("{reason}");
             api.waiting.set_reason(reason);
-            notify::status(reason);
             reported = obstacle;
         }
     }
