@@ -27,27 +27,25 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const BEGINS: &str = "etcd's history is full";
 const ENDS: &str = "etcd's history has room again";
 
-/// Replaces the hundred keys of the earlier rounds with new ones. Returns false if that is refused.
-async fn replace_keys(kv: &mut KvClient<Channel>, round: u32) -> bool {
+/// Replaces the hundred keys of the earlier rounds with new ones. Returns the refusal, if there is one.
+async fn replace_keys(kv: &mut KvClient<Channel>, round: u32) -> Option<String> {
     let range_end = format!("k{round:04}").into();
     let old = DeleteRangeRequest { key: "k".into(), range_end, prev_kv: false };
     let new = (0..100).map(|at| Request::RequestPut(put(format!("k{round:04}{at:0195}"), "")));
     let requests = new.chain([Request::RequestDeleteRange(old)]);
     let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
-    let Err(refusal) = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await else {
-        return true;
-    };
+    let refusal = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.err()?;
     eprintln!("refused after {round}00 keys");
-    assert!(refusal.message().contains("history") && round > 1000, "{refusal}");
-    false
+    assert!(refusal.message().contains("memory") && round > 1000, "{refusal}");
+    Some(refusal.message().to_owned())
 }
 
 /// Writes until that is refused.
 async fn fill_history(member: &Server) {
     let mut kv = kv(channel(member.endpoint(), TIMEOUT));
     for round in 0..5000 {
-        if !replace_keys(&mut kv, round).await {
-            return;
+        if let Some(refusal) = replace_keys(&mut kv, round).await {
+            return assert!(refusal.contains("history"), "{refusal}");
         }
     }
     panic!("no write is refused");
@@ -87,7 +85,10 @@ async fn history_is_compacted_before_it_fills_the_memory() {
     let fill = async {
         for round in 0..2500 {
             // On a busy machine, this rate can outpace the compaction, so a refusal only has to end by itself.
-            until_true("the write is accepted", async || replace_keys(&mut kv, round).await).await;
+            until_true("the write is accepted", async || {
+                replace_keys(&mut kv, round).await.is_none()
+            })
+            .await;
         }
     };
     within_memory(&cluster.members, MEMORY_MIB, fill).await;
