@@ -80,7 +80,9 @@ async function standing(browser) {
     await button(question(page), "Release").click();
     await lock.getByText(/handover: y .* waits for the previous holder to stop/).waitFor();
   } finally {
-    candidates.forEach((candidate) => candidate.kill());
+    for (const candidate of candidates) {
+      candidate.kill();
+    }
   }
 
   await Promise.all(Array.from({ length: 230 }, () => call("lease/grant", { TTL: 600 })));
@@ -232,7 +234,9 @@ async function withoutMajority(browser) {
   await logIn(page, "app");
   await button(page, "Log out app").waitFor();
   const [cookie] = await page.context().cookies();
-  processes.slice(1).forEach((pid) => process.kill(pid, "SIGSTOP"));
+  for (const pid of processes.slice(1)) {
+    process.kill(pid, "SIGSTOP");
+  }
   try {
     await goTo(page, "etcd");
     await row(page, "/app/…").click();
@@ -243,7 +247,9 @@ async function withoutMajority(browser) {
     await button(page, "Log out app").click();
     await page.getByText("The logout is incomplete").waitFor();
   } finally {
-    processes.slice(1).forEach((pid) => process.kill(pid, "SIGCONT"));
+    for (const pid of processes.slice(1)) {
+      process.kill(pid, "SIGCONT");
+    }
   }
   await page.getByRole("button", { name: "Log in", disabled: false }).waitFor();
   await button(page, "Finish the logout").click();
