@@ -93,6 +93,11 @@ fn is_fragile(c: char) -> bool {
     )
 }
 
+/// A value as text, unless it has fragile characters. Unlike a key, such a value can be written in base64.
+fn printable(value: &[u8]) -> Option<&str> {
+    str::from_utf8(value).ok().filter(|text| !text.contains(is_fragile))
+}
+
 /// A JSON string, which is also a YAML string in double quotes.
 fn quoted(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
@@ -107,14 +112,14 @@ fn quoted(text: &str) -> String {
 }
 
 fn json_value(value: &[u8]) -> String {
-    match str::from_utf8(value).ok() {
+    match printable(value) {
         Some(text) => quoted(text),
         None => format!("{{{}: {}}}", quoted(BASE64), quoted(&STANDARD.encode(value))),
     }
 }
 
 fn yaml_value(value: &[u8]) -> String {
-    match str::from_utf8(value).ok() {
+    match printable(value) {
         Some(text) if is_plain(text) => text.to_owned(),
         Some(text) if is_block(text) => {
             let (mark, lines) = match text.strip_suffix('\n') {
@@ -146,7 +151,6 @@ fn is_block(text: &str) -> bool {
     lines.contains('\n')
         && !text.starts_with(char::is_whitespace)
         && !text.contains(|c: char| c.is_control() && c != '\n' && c != '\t')
-        && !text.contains(is_fragile)
         && !lines.ends_with('\n')
         && lines.split('\n').all(|line| line.is_empty() || !line.trim().is_empty())
 }
