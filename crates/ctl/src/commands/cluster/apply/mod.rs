@@ -195,7 +195,7 @@ async fn perform(
             Some((Progress::Overtaken, _)) => {
                 return Err(stopped("the members have changed since the plan was made"));
             }
-            // Somebody wants it out, and a removed member exits. Adding it again would leave a learner that never starts.
+            // Another client has removed it, so it exits. Adding it again would leave a learner that never starts.
             Some((Progress::NotBegun, _)) if has_added => {
                 return Err(stopped("another command has removed the new member"));
             }
