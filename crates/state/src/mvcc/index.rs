@@ -87,25 +87,26 @@ impl Index {
             }
             KeyRange::Span { start, end } => (start, end),
         };
-        let mut count = Some(self.count(range));
+        let mut count = self.count(range);
         let has_changed = |summary: &Summary| summary.modified > revision;
         if !has_changed(&self.tree.summary()) {
-            return count;
+            return Some(count);
         }
-        // The visit also breaks at the end of the range, so `count` tells why it has ended.
+        let mut is_complete = true;
+        // The visit also breaks at the end of the range, so its result does not tell whether the budget sufficed.
         let _ended = self.tree.visit(Span { start, end }, &has_changed, &mut |entry| {
-            let (Some(sum), 1..) = (&mut count, *budget) else {
-                count = None;
+            if *budget == 0 {
+                is_complete = false;
                 return ControlFlow::Break(());
-            };
+            }
             *budget -= 1;
             let latest = entry.latest();
             if latest.main > revision {
-                *sum += i64::from(entry.live_at(revision).is_some()) - i64::from(latest.is_live());
+                count += i64::from(entry.live_at(revision).is_some()) - i64::from(latest.is_live());
             }
             ControlFlow::Continue(())
         });
-        count
+        is_complete.then_some(count)
     }
 
     /// An upper bound for the number of entries in `range`, including deleted keys. The bound is at most twice the
