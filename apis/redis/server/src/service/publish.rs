@@ -29,6 +29,15 @@ impl RedisService {
             // Yield between the commands of a pipeline, because matching patterns may have taken milliseconds.
             tokio::task::yield_now().await;
         }
+        let mut others = self.node.members();
+        others.retain(|member| member.id != self.member.identity().member_id.0);
+        if others.is_empty() {
+            return here;
+        }
+        let responsive = self.node.peers().responsive(others.clone());
+        for member in others.iter().filter(|member| !responsive.contains(&member.id)) {
+            self.local.missed.add(member.id);
+        }
         let request = PublishRequest {
             channel: Bytes::copy_from_slice(channel.name()),
             payload: Bytes::copy_from_slice(payload),
@@ -36,15 +45,8 @@ impl RedisService {
             is_sharded: matches!(channel, Subscription::Shard(_)),
             has_missed: false,
         };
-        let responsive = self.other_members();
-        let own = self.member.identity().member_id.0;
-        for member in self.node.members() {
-            if member.id != own && !responsive.contains(&member.id) {
-                self.local.missed.add(member.id);
-            }
-        }
-        let others = responsive.into_iter().map(|id| self.publish_on(id, request.clone()));
-        here + join_all(others).await.into_iter().sum::<usize>()
+        let counts = responsive.into_iter().map(|id| self.publish_on(id, request.clone()));
+        here + join_all(counts).await.into_iter().sum::<usize>()
     }
 
     /// Sends a message to another member, and returns the number of its subscribers.
