@@ -19,7 +19,7 @@ pub struct ListChangesRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: ::prost::bytes::Bytes,
-    /// The maximum number of changes in the response. 0 means 100; more than 1,000 means 1,000. A response also ends
+    /// The maximum number of changes in the response. 0 means 100; more than 10,000 means 10,000. A response also ends
     /// before it exceeds 2 MiB, but has at least one change.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
@@ -2552,8 +2552,8 @@ pub mod membership_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Forms a cluster and changes its members, for `quoratectl member init` and `member apply`. A *waiting* member belongs to
-    /// no cluster yet, and serves only Describe, Init and Introduce. It has no users, so with TLS the last two require a
-    /// client certificate with the common name `root`.
+    /// no cluster yet, and serves only Describe, Init and Introduce. It has no users, so with --client-cert-auth the last
+    /// two require a client certificate with the common name `root`.
     #[derive(Debug, Clone)]
     pub struct MembershipClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2835,8 +2835,8 @@ pub mod membership_server {
         >;
     }
     /// Forms a cluster and changes its members, for `quoratectl member init` and `member apply`. A *waiting* member belongs to
-    /// no cluster yet, and serves only Describe, Init and Introduce. It has no users, so with TLS the last two require a
-    /// client certificate with the common name `root`.
+    /// no cluster yet, and serves only Describe, Init and Introduce. It has no users, so with --client-cert-auth the last
+    /// two require a client certificate with the common name `root`.
     #[derive(Debug)]
     pub struct MembershipServer<T> {
         inner: Arc<T>,

@@ -4,10 +4,10 @@
 //! ChangeList::new, ChangeList::step   find the changes in the index           read lock, each time
 //! ChangeList::finish                  read their pairs from the storage       no lock
 //! ```
-//! The running time depends on the number of keys in the range, not on the length of the store's history.
+//! The running time depends on the number of keys in the range, not on the length of the store's history. Each
+//! page scans the whole range, so a page may be large.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -32,9 +32,9 @@ use crate::stamps::Author;
 use crate::{State, records};
 
 const DEFAULT_LIMIT: u32 = 100;
-const LIMIT_MAX: u32 = 1000;
+const LIMIT_MAX: u32 = 10_000;
 
-/// The maximum size of the pairs and messages in a response that has more than one change.
+/// The maximum size of the pairs, authors and messages in a response that has more than one change.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
 /// A list of changes that is being prepared.
@@ -58,12 +58,14 @@ struct Newest {
     compact_revision: i64,
     retention: Arc<Retention>,
     limit: usize,
-    /// Holds up to `limit + 1` changes. The extra change shows that there are more than `limit`.
-    heap: BinaryHeap<Reverse<Found>>,
+    /// The candidates, in no order. [`Newest::trim`] keeps their number below twice `limit + 1`.
+    found: Vec<Found>,
+    /// More than `limit` candidates are at least this new, so older changes are not needed.
+    floor: Revision,
 }
 
-/// A change in the index. Ordered by time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A change in the index.
+#[derive(Debug, Clone, Copy)]
 struct Found {
     revision: Revision,
     is_put: bool,
@@ -106,10 +108,23 @@ impl Newest {
         visited
     }
 
-    /// Adds `found` to the heap. Returns false if the heap is full and `found` is older than every change in it.
+    /// Adds `found` to the candidates. Returns false if it is too old for the page.
     fn push(&mut self, found: Found) -> bool {
-        self.heap.push(Reverse(found));
-        self.heap.len() <= self.limit + 1 || self.heap.pop() != Some(Reverse(found))
+        if found.revision < self.floor {
+            return false;
+        }
+        self.found.push(found);
+        if self.found.len() == 2 * (self.limit + 1) {
+            self.trim();
+        }
+        true
+    }
+
+    /// Keeps the newest `limit + 1` candidates. The extra one shows that there are more than `limit`.
+    fn trim(&mut self) {
+        self.found.select_nth_unstable_by_key(self.limit, |it| Reverse(it.revision));
+        self.found.truncate(self.limit + 1);
+        self.floor = self.found[self.limit].revision;
     }
 }
 
@@ -130,7 +145,8 @@ impl ChangeList {
                 compact_revision,
                 retention: Arc::clone(&state.retention),
                 limit: limit as usize,
-                heap: BinaryHeap::new(),
+                found: Vec::new(),
+                floor: Revision::first(0),
             },
             page: Vec::new(),
             messages: Vec::new(),
@@ -154,30 +170,33 @@ impl ChangeList {
             return false;
         }
         let mut bytes = 0;
-        for Reverse(found) in newest.heap.clone().into_sorted_vec().into_iter().take(newest.limit) {
+        newest.found.sort_unstable_by_key(|it| Reverse(it.revision));
+        for &found in newest.found.iter().take(newest.limit) {
             let revision = found.revision.main;
             let is_listed = self.messages.last().is_some_and(|it| it.revision == revision);
             let message = state.stamps.messages.get(revision).filter(|_| !is_listed);
-            bytes += found.bytes + message.map_or(0, str::len);
+            let change = stamped(state, found.revision);
+            bytes += found.bytes + change.user.len() + message.map_or(0, str::len);
             if bytes > PAGE_BYTES_MAX && !self.page.is_empty() {
                 break;
             }
             self.messages.extend(message.map(|it| RevisionMessage { revision, text: it.into() }));
-            self.page.push((stamped(state, found.revision), found));
+            self.page.push((change, found));
         }
         true
     }
 
-    /// The size of the pairs and messages in the response, once the list is complete.
+    /// The size of the response in memory, once the list is complete.
     pub fn bytes(&self) -> usize {
         let messages = self.messages.iter().map(|it| it.text.len());
-        self.page.iter().map(|(_, found)| found.bytes).chain(messages).sum()
+        let changes = self.page.iter().map(|(change, found)| change.user.len() + found.bytes);
+        self.page.len() * size_of::<Change>() + changes.chain(messages).sum::<usize>()
     }
 
     /// Reads the pairs. `backend` is the state's storage; no lock is needed. The response has no header.
     pub fn finish(self, backend: &dyn Backend) -> Result<ListWithMessagesResponse, StorageError> {
         let read = |revision| decode_record(records::read(backend, revision)?);
-        let more = self.newest.heap.len() > self.page.len();
+        let more = self.newest.found.len() > self.page.len();
         let changes = self.page.into_iter().map(|(change, found)| {
             let kind = if found.is_put { EventType::Put } else { EventType::Delete };
             let prev_kv = found.previous.map(read).transpose()?;

@@ -213,6 +213,20 @@ fn times_find_their_revisions_after_a_correction() {
 }
 
 #[test]
+fn pages_have_every_change_once_in_any_order_of_keys() {
+    // The steps give ascending, descending and scattered keys. Each key is written twice.
+    for step in [1, 100, 37] {
+        let mut state = State::latest();
+        let puts = (0..202).map(|number| put(&format!("{:03}", number * step % 101), ""));
+        state.run_at(1, &puts.collect::<Vec<_>>());
+        for limit in [1, 7, 100, 201, 202, u32::MAX] {
+            let revisions = changes(&state, limit).into_iter().map(|change| change.revision);
+            assert!(revisions.eq((2..204).rev()), "step {step}, pages of {limit}");
+        }
+    }
+}
+
+#[test]
 fn pages_omit_compacted_values_that_are_not_deleted_yet() {
     let mut state = State::latest();
     state.run_at(1, &[put("a", "compacted"), put("b", ""), put("a", ""), put("c", "")]);

@@ -34,7 +34,7 @@ changes before the last compaction, only the last one of each key is left, unles
 /// The number of changes in the first page, and in each later one. Those are large because each page costs a scan of the
 /// range.
 const FIRST_PAGE_CHANGES: u32 = 100;
-const PAGE_CHANGES: u32 = 1000;
+const PAGE_CHANGES: u32 = 10_000;
 
 /// Flags and arguments of `history`.
 #[derive(Args, Clone, Debug)]
