@@ -67,7 +67,7 @@ def machine() -> str:
     return f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}, {memory:.0f} GiB"
 
 
-def publish(name, caption, text, data, options):
+def publish(name, caption, text, data, options, path=PAGE):
     """Prints the table and the JSON. With --write it also replaces the table in the documentation."""
     block = f"{caption}\n\n{text}"
     print(block + "\n", flush=True)
@@ -78,7 +78,7 @@ def publish(name, caption, text, data, options):
     else:
         print(line, flush=True)
     if options.write:
-        write(options.table or name, block)
+        write(options.table or name, block, path)
 
 
 def write(name, block, path=PAGE):

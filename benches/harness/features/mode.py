@@ -24,6 +24,8 @@ INTERFACES = [etcd_grpc.GRPC, gateway.GATEWAY, redis.REDIS, zookeeper.ZOOKEEPER,
               commands.KEYS, commands.BACKUPS, console.CONSOLE]
 SCHEMES = {api.NAME: api.SCHEME for api in (Redis(), ZooKeeper(), DynamoDb())}
 GROWTH = 10
+# The table is too long for the manual.
+PAGE = Path(table.REPOSITORY, "benches", "features.md")
 
 
 class Bench(Protocol):
@@ -74,7 +76,7 @@ def features(bench: Bench) -> None:
         f"One member, values of {VALUE_BYTES} bytes. CPU is that of the server and of a program such as quoratectl; its "
         f"growth is from N = {options.large} to {sizes[-1]}; {runs_text}")
     data = {feature.label: {size: asdict(cell) for size, cell in runs.items()} for feature, runs in results.items()}
-    table.publish("features", caption, table.markdown(columns, rows), {"features": data}, options)
+    table.publish("features", caption, table.markdown(columns, rows), {"features": data}, options, PAGE)
 
 
 def _measure(bench: Bench, interface: Interface, selected: list[Feature], size: int) -> dict[Feature, Runs]:
