@@ -111,7 +111,11 @@ write_image() {
     cp "$(command -v busybox)" "${@:2}" "$image/files/bin/"
     # If the machine already had a busybox, it may be linked dynamically.
     for name in $(ldd "$image"/files/bin/* 2>/dev/null | grep -v ':$' | grep -o '/[^ ]*'); do
-        install -D "$name" "$image/files$name"
+        # Only the loader keeps its path, because the image has no ld.so.cache that could name other directories.
+        case $name in
+            */ld-*) install -D "$name" "$image/files$name" ;;
+            *) install -D -t "$image/files/lib" "$name" ;;
+        esac
     done
     for name in $(busybox --list); do [ "$name" = busybox ] || ln -s busybox "$image/files/bin/$name"; done
     tar -C "$image/files" --mode=a+rX -cf "$image/layer.tar" .
