@@ -177,6 +177,8 @@ class ThreeMembers(Case):
         for pod in pods().values():
             self.assertFalse(cluster.is_ready(pod))
         shell(block(PAGE, "Helm", "member init"))
+        # Without the readiness delay, DNS may still cache that a name is missing, and an upgrade would be refused.
+        until("DNS has all members", lambda: all(map(cluster.resolve, MEMBERS)))
         client("quorate-0").write_to_all_apis()
 
     def assert_healthy(self) -> None:
