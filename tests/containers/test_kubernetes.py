@@ -318,7 +318,8 @@ class Losses(ThreeMembers):
         await_rollout("deployment/quorate-backup")
         self.assertEqual(pod_ids(), before)
         newest = json.loads(ctl("put late 1 --write-out=json"))["header"]["revision"]
-        until("the log is saved", lambda: f" to {newest}\n" in ctl("backup list /backup", "deployment/quorate-backup"))
+        saved = f" to {newest} (log index "
+        until("the log is saved", lambda: saved in ctl("backup list /backup", "deployment/quorate-backup"))
         (uploader,) = pods("app.kubernetes.io/component=backup").values()
         with urlopen(f"http://{uploader['status']['podIP']}:2381/metrics") as metrics:
             self.assertIn(b"\nquorate_backup_continuous_timestamp_seconds ", metrics.read())
