@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate::level::{self, Level};
 use quorate::member::Error;
 use quorate::pb::quorate::peer::change_request::Change;
@@ -44,6 +44,9 @@ pub(crate) struct Nemesis<'w> {
     copy: Option<(usize, DiskCopy)>,
     counts: FaultCounts,
 }
+
+/// How long a start may keep the nemesis from ending its faults.
+const START_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Ends a fault.
 #[derive(Debug, Clone, Copy)]
@@ -175,15 +178,20 @@ impl<'w> Nemesis<'w> {
     pub(crate) async fn heal(&mut self) {
         self.world.log.record("nemesis", "heals everything");
         self.remedies.clear();
-        self.world.net.heal();
-        for host in self.hosts {
-            host.pause(false);
-            host.heal_disk();
-        }
+        self.end_faults();
         self.upgrade_below(level::LATEST).await;
         join_all(self.hosts.iter().map(|host| host.start())).await;
         while self.hosts.iter().any(|host| host.is_starting()) {
             tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Ends the faults of the network, the disks and the running processes.
+    fn end_faults(&self) {
+        self.world.net.heal();
+        for host in self.hosts {
+            host.pause(false);
+            host.heal_disk();
         }
     }
 
@@ -284,7 +292,13 @@ impl<'w> Nemesis<'w> {
             }
             host.disk().limit_bytes(None);
         }
-        started.await;
+        // A member that has crashed before it stored the cluster's first feature level waits for a majority, too.
+        if tokio::time::timeout(START_PATIENCE, &mut started).await.is_err() {
+            self.world.log.record("nemesis", "ends the faults, because a start waits");
+            self.end_faults();
+            let members = self.hosts.iter().filter(|host| !host.joins());
+            join(started, join_all(members.map(|host| host.start()))).await;
+        }
     }
 
     async fn inject(&mut self, fault: Fault) {
