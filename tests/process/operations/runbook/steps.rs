@@ -128,14 +128,19 @@ fn replace(operator: &mut Operator, chapter: fn(&mut Operator)) {
     operator.lab.swap(2, 4);
 }
 
-/// The spare has run alone, and keeps that data.
+/// The spare has run alone, and keeps that data. So it does not start with the cluster's settings.
 fn with_used_spare(operator: &mut Operator) {
+    // A machine that was reset would wait instead of forming a cluster.
+    operator.lose_disks(&[4]);
     operator.start_alone(4);
-    let rest = operator.follow_until(CHANGE, APPLY);
+    let rest = operator.follow_until(CHANGE, "for M in m4");
+    let (deploy, rest) = rest.split_first().unwrap();
+    let error = operator.try_block(deploy.text()).expect_err("a machine with other data starts");
+    assert!(error.contains("quoratectl member reset"), "{error}");
     operator.try_block(rest[0].text()).expect_err("a machine with other data is added");
     assert_eq!(check::members(&operator.lab), VOTERS);
     operator.bring_back(4);
-    operator.perform(&rest);
+    operator.perform(rest);
 }
 
 /// Machine 3 keeps its outdated list, and then loses its disk.
