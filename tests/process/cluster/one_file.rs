@@ -14,6 +14,7 @@ use quorate_proto::quorate::operate::membership_client::MembershipClient;
 use quorate_proto::quorate::operate::{
     DescribeRequest, GuardedChangeRequest, InitRequest, RosterRequest,
 };
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use support::certificates::Authority;
 use support::client::{channel, http_get, http_request, save};
@@ -630,8 +631,10 @@ async fn members_that_were_reset_name_the_way_back_beside_one_with_data() {
     for machine in ['1', '2', '3'] {
         machines.member(machine).until_ready().await;
     }
+    // After a kill, member 3 might not know that its latest entries are committed, and so that it has ever served.
     for machine in ['1', '2', '3'] {
-        machines.member(machine).kill().await;
+        machines.member(machine).signal(Signal::TERM);
+        machines.member(machine).until_exit(TIMEOUT).await;
     }
     for machine in ['1', '2'] {
         let line = format!("member reset --data-dir={}", machines.data_dir(machine).display());
