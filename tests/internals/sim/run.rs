@@ -324,18 +324,31 @@ impl Probes<'_> {
         let connection =
             SimClient { member: Cell::new(host.number), ..connection(world, hosts, number) };
         let probe = Client { number, connection, history };
-        if timeout(limit, put_and_get(&probe, host, is_excused)).await.is_err() {
+        // An excuse may last for less time than a call that times out. For example, each new leader ends a member's
+        // report that it is cut off.
+        let was_excused = Cell::new(false);
+        let watch_excuse = async {
+            while !is_excused() {
+                sleep(SAMPLE_INTERVAL).await;
+            }
+            was_excused.set(true);
+            std::future::pending().await
+        };
+        let served = async {
+            tokio::select! {
+                biased;
+                () = watch_excuse => {}
+                () = put_and_get(&probe, host, &was_excused) => {}
+            }
+        };
+        if timeout(limit, served).await.is_err() {
             world.checks.violated(rule, format!("{} does not serve within {limit:?}", host.name()));
         }
     }
 }
 
-/// Retries until a put and a read have succeeded, or the member `is_excused`.
-async fn put_and_get(
-    probe: &Client<'_, SimClient>,
-    host: &Arc<Host>,
-    is_excused: &dyn Fn() -> bool,
-) {
+/// Retries until a put and a read have succeeded, or the member `was_excused`.
+async fn put_and_get(probe: &Client<'_, SimClient>, host: &Arc<Host>, was_excused: &Cell<bool>) {
     let key = bytes::Bytes::from(format!("probe/{}", probe.number));
     let put = |attempt| {
         let key = key.clone();
@@ -346,7 +359,7 @@ async fn put_and_get(
     let ops: [&dyn Fn(u32) -> Op; 2] = [&put, &get];
     for op in ops {
         for attempt in 0.. {
-            if is_excused() || matches!(probe.call(op(attempt)).await, Outcome::Ok(_)) {
+            if was_excused.get() || matches!(probe.call(op(attempt)).await, Outcome::Ok(_)) {
                 break;
             }
             // Restarts a member that has exited, as a supervisor does.
