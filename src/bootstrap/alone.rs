@@ -10,7 +10,8 @@
 //!   leader.
 //!
 //! It waits for three election timeouts after an import or an interrupted first start, and for half of one after a
-//! restart. With an empty disk it waits for two heartbeats, unless its peer URL is the default.
+//! restart. With an empty disk it waits for two heartbeats, unless its peer URL is the default. The two short waits begin
+//! only after [`Peers::redial_time`], because the machine may have been off until now.
 
 use std::io;
 use std::net::SocketAddr;
@@ -48,8 +49,8 @@ pub(super) fn call_wait(options: &NodeOptions) -> Duration {
     CALL_ELECTION_TIMEOUTS * options.election_timeout
 }
 
-/// Waits for calls if the member is about to serve imported data alone for the first time, or `is_founder` of an empty
-/// cluster of one. It has accepted calls `since` then.
+/// Waits for calls if the member is the sole voter of its data, or `is_founder` of an empty cluster of one. It has accepted
+/// calls `since` then.
 ///
 /// # Errors
 /// Returns the founder's id if a member of the cluster that it has lost calls.
@@ -60,13 +61,18 @@ pub(super) async fn wait_for_calls(
     since: Instant,
     options: &NodeOptions,
 ) -> Result<(), MemberId> {
+    let reachable_at = since + peers.redial_time();
     if !is_founder {
+        // The half election timeout follows once Raft runs.
+        if files.log.is_sole_voter(peers.member_id()) {
+            tokio::time::sleep_until(reachable_at.into()).await;
+        }
         if files.are_unused() && !files.are_empty() && is_alone(files) {
             tokio::time::sleep_until((since + call_wait(options)).into()).await;
         }
         return Ok(());
     }
-    let deadline = since + FOUNDER_HEARTBEATS * options.heartbeat_interval;
+    let deadline = reachable_at + FOUNDER_HEARTBEATS * options.heartbeat_interval;
     if tokio::time::timeout_at(deadline.into(), peers.version().foreign_member()).await.is_err() {
         return Ok(());
     }

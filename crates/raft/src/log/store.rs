@@ -308,7 +308,7 @@ impl LogStore {
     }
 
     /// Whether `member` is the sole voter, according to the last committed membership and all later ones.
-    pub(crate) fn is_sole_voter(&self, member: u64) -> bool {
+    pub fn is_sole_voter(&self, member: u64) -> bool {
         self.inner.cache.lock().is_sole_voter(member)
     }
 

@@ -23,9 +23,6 @@ use super::waiting::Waiting;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
 use crate::peers::{BACKOFF_MAX, Peers, RemovedMembers, Timeouts, incarnation_in};
 
-/// The most time that [`call_wait`] allows for a connection, however long the election timeout is.
-const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
-
 /// What to do about a member with data.
 const OLD_DATA: &str = "it has data, but no leader. If it still has the data of another incarnation, from before the \
     restore, stop it and move its data directory aside. Otherwise, start the other members";
@@ -46,7 +43,7 @@ pub(super) enum OtherCluster {
 
 /// The time within which a cluster that lists this member calls it.
 pub(super) fn call_wait(timeouts: Timeouts) -> Duration {
-    BACKOFF_MAX + timeouts.call().min(CONNECT_WAIT_MAX)
+    BACKOFF_MAX + timeouts.redial()
 }
 
 /// Replaces those `answers` of `others` that come from another cluster by errors, which tell the operator what to do.

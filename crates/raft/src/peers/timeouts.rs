@@ -23,6 +23,12 @@ impl Timeouts {
         self.election.max(Duration::from_secs(1))
     }
 
+    /// How long an attempt to connect hangs after the other machine has come up. It times out, or TCP repeats its first
+    /// packet, however long the election timeout is.
+    pub(crate) fn redial(self) -> Duration {
+        self.call().min(Duration::from_secs(4))
+    }
+
     /// For the call of a joining member, which needs a new connection and a read round.
     pub(crate) fn join(self) -> Duration {
         2 * self.call()

@@ -145,6 +145,25 @@ pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
     })
 }
 
+/// Regression: the machine was off while its disk was restored. The others' attempts to connect still hung when the
+/// member stopped waiting for a call, so it led again.
+pub(crate) fn a_first_member_is_restored_while_it_is_off(seed: u64) -> Vec<String> {
+    // How long the machine is off decides for how much longer the attempts hang.
+    let scenario = |off_millis: u64| {
+        let election_timeout = Duration::from_millis(300);
+        let heartbeat_interval = election_timeout / 10;
+        let plan = Plan { election_timeout, heartbeat_interval, ..plan(seed, 2) };
+        run_scenario_in(plan, async |cluster| {
+            let copy = cluster.grow(3).await;
+            cluster.put(1, KEYS, 100).await;
+            cluster.hosts[0].crash(Crash::PowerLoss).await;
+            sleep(Duration::from_millis(off_millis)).await;
+            cluster.restore_first(&copy).await;
+        })
+    };
+    [5000, 5250, 5500, 5750].into_iter().flat_map(scenario).collect()
+}
+
 /// The copy lists a learner that has since become a voter. If that voter is unreachable when the first member starts
 /// from the copy, the first member acts as the leader. Once the first member reaches the voter, it learns that its own
 /// disk is outdated, and exits.

@@ -775,6 +775,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
     ("a_first_member_is_restored_beside_two", grown::a_first_member_is_restored_beside_two),
     ("a_first_member_is_restored_beside_one", grown::a_first_member_is_restored_beside_one),
     (
+        "a_first_member_is_restored_while_it_is_off",
+        grown::a_first_member_is_restored_while_it_is_off,
+    ),
+    (
         "a_first_member_is_restored_with_its_learner",
         grown::a_first_member_is_restored_with_its_learner,
     ),
