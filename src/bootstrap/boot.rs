@@ -7,18 +7,16 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 use quorate_base::identity::{Identity, MemberId};
 use quorate_base::limits;
 use quorate_base::metrics::Metrics;
-use quorate_member::{FrontEnds, Member, MemberBuilder, MemberOptions, WorkerThread};
-use quorate_raft::log::LogStore;
+use quorate_member::{FrontEnds, MemberOptions};
 use quorate_raft::peers::Peers;
 use quorate_raft::types::MemberNode;
 use quorate_raft::{
     BootstrapPlan, Connector, ForceNewClusterError, FoundCluster, InitialData, MemberNotAdded,
-    Node, NodeOptions, NodeParts, PeerService, SelfRepair, StartError, Waiting, bootstrap_plan,
+    NodeOptions, PeerService, SelfRepair, StartError, Waiting, bootstrap_plan,
     check_others_stopped, complete_forced_cluster, find_added, find_cluster, find_members,
     force_new_cluster, newest_membership, record_force_flag, rejoin_check,
     wait_for_upgraded_majority,
@@ -31,6 +29,7 @@ use super::alone::{self, ListedElsewhere, ListedMembers};
 use super::exposure::{Exposed, Exposure};
 use super::files::{MemberFiles, OpenedFiles};
 use super::initial::InitialMembership;
+use super::prepared::PreparedMember;
 
 /// A restarted member waits this many election timeouts for the other members to report which entries it must have. It
 /// may not vote without those entries; see `crates/raft/src/recovery/rejoin.rs`.
@@ -138,25 +137,6 @@ pub enum BootError<E: std::error::Error + 'static> {
     /// Raft could not start.
     #[error(transparent)]
     Raft(#[from] StartError),
-}
-
-/// A member that has opened and verified its data, but does not take part in its cluster yet.
-pub struct PreparedMember {
-    identity: Identity,
-    is_new: bool,
-    /// Whether its files show that it has run before.
-    is_restart: bool,
-    rejoin_began: Instant,
-    /// Whether it is one of the initial members of a cluster that starts without data.
-    forms: bool,
-    membership: InitialMembership,
-    peers: Arc<Peers>,
-    service: Arc<PeerService>,
-    files: OpenedFiles,
-    options: MemberOptions,
-    front_ends: FrontEnds,
-    node_options: NodeOptions,
-    on_fatal: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 impl<P: MemberFiles> Boot<P> {
@@ -536,64 +516,4 @@ async fn form_new_cluster(
     force_new_cluster(log, state, peers.member_id(), peer_urls, keeps_revision).await?;
     // The operator has chosen this member's data, and the members from which it differed are removed.
     Ok(state_dir.set_diverged(false)?)
-}
-
-impl PreparedMember {
-    /// The ids of the member and its cluster.
-    pub fn identity(&self) -> Identity {
-        self.identity
-    }
-
-    /// Whether its data directory was empty.
-    pub fn is_new(&self) -> bool {
-        self.is_new
-    }
-
-    /// Whether it is an initial member of an empty cluster, and has never heard from a leader.
-    pub fn is_forming(&self) -> bool {
-        self.forms && self.files.are_unused()
-    }
-
-    /// The log.
-    pub fn log(&self) -> &LogStore {
-        &self.files.log
-    }
-
-    /// Starts raft. Returns the member and one [`WorkerThread`] for each worker thread.
-    ///
-    /// # Errors
-    /// When raft cannot start.
-    pub async fn start(self) -> Result<(Arc<Member>, Vec<WorkerThread>), StartError> {
-        let has_data = self.is_restart || !self.files.are_empty();
-        let OpenedFiles { log, state, state_dir } = self.files;
-        let call_wait = alone::call_wait(&self.node_options);
-        let builder =
-            MemberBuilder::new(self.identity, self.options, self.front_ends, &state, self.on_fatal);
-        let began = self.rejoin_began;
-        let refused_leader_at = self.service.refused_leader_at();
-        let parts = NodeParts {
-            log,
-            state,
-            state_dir,
-            peers: self.peers,
-            observer: builder.observer(),
-            has_data,
-            leaderless_since: refused_leader_at.map_or(began, |at| at.max(began)),
-            entry_status: Arc::clone(self.service.entry_status()),
-        };
-        let node = Node::start(self.node_options, parts).await?;
-        let (member, worker_threads) = builder.start(Arc::clone(&node));
-        self.service.set_node(Arc::clone(&node), Arc::clone(&member) as _);
-        // Only the initial members form the cluster; the others wait for a leader.
-        if self.forms && !node.membership.is_initialized().await? {
-            if self.is_restart && self.membership.members.len() == 1 {
-                // Wait before forming the cluster, because the disk may be an old copy from before the first vote. In
-                // that case, members that were added after the copy was made will send requests during the wait.
-                tokio::time::sleep(call_wait).await;
-            }
-            node.membership.initialize(self.membership.members).await?;
-        }
-        node.elections.skip_first_election_timeout().await;
-        Ok((member, worker_threads))
-    }
 }

@@ -2,6 +2,7 @@
 //! "The start of a member" in `docs/architecture.md` has all cases in one table.
 //!
 //! - `boot`: determines whether the member is new, joins a cluster, or has lost its data, before it takes part.
+//! - `prepared`: starts Raft after that.
 //! - `files`: what it needs from the files. `open`: opens the log and the state, and checks that they match.
 //! - `initial`: the cluster that the flags describe. `settings`: compares the flags with the members in the data.
 //! - `alone`: finds out whether another cluster expects a member that is about to serve alone.
@@ -17,14 +18,16 @@ mod files;
 pub(crate) mod import;
 mod initial;
 pub(crate) mod open;
+mod prepared;
 pub(crate) mod resolve;
 mod settings;
 
 pub use alone::{ListedElsewhere, ListedMembers};
-pub use boot::{Boot, BootError, PreparedMember};
+pub use boot::{Boot, BootError};
 pub use exposure::{Exposed, Exposure};
 pub use files::{MemberFiles, OpenedFiles};
 pub use import::{Backup, BackupError, DataImportError, LogTail, LogTailError, Restored};
 pub use initial::InitialMembership;
 pub use open::OpenError;
+pub use prepared::PreparedMember;
 pub use settings::SecondCluster;
