@@ -10,8 +10,10 @@
 //!   leader.
 //!
 //! It waits for three election timeouts after an import or an interrupted first start, and for half of one after a
-//! restart. With an empty disk it waits for two heartbeats, unless its peer URL is the default. The two short waits begin
-//! only after [`Peers::redial_time`], because the machine may have been off until now.
+//! restart. With an empty disk it waits for two heartbeats, unless it has the default peer URL on loopback.
+//!
+//! If other machines can call the member, [`Timeouts::reconnect`] comes before the half timeout and the two heartbeats.
+//! Calls from the same machine never hang, and a leader's arrive in time. Without a leader, they may come too late.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,6 +35,7 @@ use quorate_tasks::clock;
 use rustls::ClientConfig;
 use serde::Deserialize;
 use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout_at;
 
 use super::files::{OpenedFiles, has_had_other_members};
 
@@ -50,7 +53,7 @@ pub(super) fn call_wait(options: &NodeOptions) -> Duration {
 }
 
 /// Waits for calls if the member is the sole voter of its data, or `is_founder` of an empty cluster of one. It has accepted
-/// calls `since` then.
+/// calls `since` then, and only from its own machine if it `is_local`.
 ///
 /// # Errors
 /// Returns the founder's id if a member of the cluster that it has lost calls.
@@ -59,13 +62,14 @@ pub(super) async fn wait_for_calls(
     peers: &Peers,
     is_founder: bool,
     since: Instant,
+    is_local: bool,
     options: &NodeOptions,
 ) -> Result<(), MemberId> {
-    let reachable_at = since + peers.redial_time();
+    let reachable_at = if is_local { since } else { since + peers.timeouts().reconnect() };
     if !is_founder {
-        // The half election timeout follows once Raft runs.
         if files.log.is_sole_voter(peers.member_id()) {
-            tokio::time::sleep_until(reachable_at.into()).await;
+            // Once Raft runs, it marks the log as stale and exits, or else delays its campaign by half a timeout.
+            drop(timeout_at(reachable_at.into(), peers.stale_disk().detected()).await);
         }
         if files.are_unused() && !files.are_empty() && is_alone(files) {
             tokio::time::sleep_until((since + call_wait(options)).into()).await;
@@ -73,7 +77,7 @@ pub(super) async fn wait_for_calls(
         return Ok(());
     }
     let deadline = reachable_at + FOUNDER_HEARTBEATS * options.heartbeat_interval;
-    if tokio::time::timeout_at(deadline.into(), peers.version().foreign_member()).await.is_err() {
+    if timeout_at(deadline.into(), peers.version().foreign_member()).await.is_err() {
         return Ok(());
     }
     // Keep the empty cluster from forming if a supervisor restarts the member while the others are down.
@@ -223,7 +227,7 @@ impl ListedMembers {
             }
         };
         let deadline = clock::now() + self.timeout;
-        let answer = tokio::time::timeout_at(deadline.into(), asked).await;
+        let answer = timeout_at(deadline.into(), asked).await;
         answer.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, problem)))
     }
 

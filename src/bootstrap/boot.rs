@@ -66,6 +66,8 @@ pub struct Boot<P> {
     pub forces_new_cluster: bool,
     /// `--initial-advertise-peer-urls`, sorted, if it is set. A member that is forced to continue alone takes them.
     pub advertised_urls: Option<Vec<String>>,
+    /// Whether only members on this machine can call this one.
+    pub is_local: bool,
     /// `--quorate-self-repair`: a member without data replaces its old member id, and forms no cluster unless allowed
     /// to.
     pub repairs_itself: bool,
@@ -193,9 +195,16 @@ impl<P: MemberFiles> Boot<P> {
         }
         let rejoin_began = clock::now();
         rejoin(&peers, &files, &self.node_options).await?;
-        // Other machines cannot have been members beside one at the default URL.
-        let may_have_grown = is_founder && self.advertised_urls.is_some();
-        let wait = alone::wait_for_calls(&files, &peers, may_have_grown, began, &self.node_options);
+        // A member with the default settings is only being tried out.
+        let may_have_grown = is_founder && (self.advertised_urls.is_some() || !self.is_local);
+        let wait = alone::wait_for_calls(
+            &files,
+            &peers,
+            may_have_grown,
+            began,
+            self.is_local,
+            &self.node_options,
+        );
         wait.await.map_err(BootError::DataLost)?;
         Ok(PreparedMember {
             identity,

@@ -351,6 +351,7 @@ fn boot(
         node_options: node_options(config),
         forces_new_cluster: config.force_new_cluster,
         advertised_urls: options::advertised_urls(config),
+        is_local: options::is_local(config),
         repairs_itself: config.self_repair,
         on_fatal,
         files,

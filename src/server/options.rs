@@ -42,6 +42,12 @@ pub(super) fn advertised_urls(config: &Config) -> Option<Vec<String>> {
     (!is_default && !config.is_unlisted()).then_some(urls)
 }
 
+/// Whether only members on this machine can call this one. A proxy may forward an advertised URL to loopback, and the
+/// member list may have another URL than the advertised one.
+pub(super) fn is_local(config: &Config) -> bool {
+    config.listen_peer_urls.iter().chain(&config.initial_advertise_peer_urls).all(Url::is_local)
+}
+
 pub(super) fn member_options(
     config: &Config,
     auth: AuthOptions,

@@ -98,7 +98,7 @@ pub async fn bootstrap_plan(
     let election_timeout = peers.timeouts().election;
     bootstrap_status.set_base(own);
     if own.is_some_and(|own| own.restore.is_some()) {
-        tokio::time::sleep(restore::call_wait(peers.timeouts())).await;
+        tokio::time::sleep(peers.timeouts().reconnect()).await;
     }
     let mut survey = Survey::new(peers.member_id(), own, others);
     survey.needs_majority = !(is_forced && own.is_some());

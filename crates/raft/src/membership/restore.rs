@@ -12,8 +12,6 @@
 //!   refused for good, so that it cannot win during a later outage.
 //! - No cluster is formed while its members have different data, if the operator has chosen the moment of any of them.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use quorate_proto::quorate::peer::Standing;
 use tonic::{Code, Status};
@@ -21,7 +19,7 @@ use tonic::{Code, Status};
 use super::join::{NoMembership, request_members, request_members_at_any};
 use super::waiting::Waiting;
 use crate::peers::bootstrap_plan::{BaseSnapshot, BootstrapPlan};
-use crate::peers::{BACKOFF_MAX, Peers, RemovedMembers, Timeouts, incarnation_in};
+use crate::peers::{Peers, RemovedMembers, incarnation_in};
 
 /// What to do about a member with data.
 const OLD_DATA: &str = "it has data, but no leader. If it still has the data of another incarnation, from before the \
@@ -39,11 +37,6 @@ pub(super) enum OtherCluster {
     Ignored,
     /// A member serves another cluster, so forming this one would make two.
     Serving,
-}
-
-/// The time within which a cluster that lists this member calls it.
-pub(super) fn call_wait(timeouts: Timeouts) -> Duration {
-    BACKOFF_MAX + timeouts.redial()
 }
 
 /// Replaces those `answers` of `others` that come from another cluster by errors, which tell the operator what to do.

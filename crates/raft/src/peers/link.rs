@@ -18,7 +18,7 @@ use super::connection::{Connector, PeerConnection, PeerError};
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
 /// The longest pause between two probes of a link that is down.
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The pause before a search that has failed is repeated at the same return address.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);

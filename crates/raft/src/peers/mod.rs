@@ -65,7 +65,7 @@ pub(crate) use formation::is_refusal_by_incarnation;
 use formation::{ForeignLeaders, ForeignVoters, Formation};
 pub(crate) use forwarding::Forwarder;
 use health::HealthExchange;
-pub(crate) use link::{BACKOFF_MAX, Link, Traffic};
+pub(crate) use link::{Link, Traffic};
 pub use metered_service::MeteredService;
 use reachability::Reachability;
 pub use removed_members::RemovedMembers;

@@ -110,7 +110,7 @@ impl StaleDisk {
     }
 
     /// Completes with the reason once this disk is known to be old.
-    pub(crate) async fn detected(&self) -> String {
+    pub async fn detected(&self) -> String {
         let mut evidence = self.evidence.subscribe();
         let reason = evidence.wait_for(Option::is_some).await;
         // The sender lives as long as `self`.

@@ -5,6 +5,12 @@
 
 use std::time::Duration;
 
+use super::link::BACKOFF_MAX;
+
+/// The most time that [`Timeouts::reconnect`] allows for a connection, however long the election timeout is. TCP repeats
+/// a lost packet within that time, unless it has been trying for long.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
+
 /// The time limits that follow from an election timeout. The default has the lower bounds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Timeouts {
@@ -23,10 +29,10 @@ impl Timeouts {
         self.election.max(Duration::from_secs(1))
     }
 
-    /// How long an attempt to connect hangs after the other machine has come up. It times out, or TCP repeats its first
-    /// packet, however long the election timeout is.
-    pub(crate) fn redial(self) -> Duration {
-        self.call().min(Duration::from_secs(4))
+    /// The time within which the members that list a starting member call it. If its machine was off, their connections
+    /// and their attempts to connect hang for a while longer.
+    pub fn reconnect(self) -> Duration {
+        BACKOFF_MAX + self.call().min(CONNECT_WAIT_MAX)
     }
 
     /// For the call of a joining member, which needs a new connection and a read round.

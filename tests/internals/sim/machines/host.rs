@@ -825,6 +825,7 @@ async fn boot(
         front_ends: quorate::api::front_ends(Default::default(), Default::default(), 1),
         forces_new_cluster: machine.forces_new_cluster.load(Ordering::Relaxed),
         advertised_urls: None,
+        is_local: false,
         listed: None,
         exposure: bootstrap::Exposure::default(),
         repairs_itself: machine.repairs_itself.load(Ordering::Relaxed),

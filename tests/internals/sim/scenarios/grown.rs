@@ -161,7 +161,7 @@ pub(crate) fn a_first_member_is_restored_while_it_is_off(seed: u64) -> Vec<Strin
             cluster.restore_first(&copy).await;
         })
     };
-    [5000, 5250, 5500, 5750].into_iter().flat_map(scenario).collect()
+    [500, 1750, 5000, 5500].into_iter().flat_map(scenario).collect()
 }
 
 /// The copy lists a learner that has since become a voter. If that voter is unreachable when the first member starts

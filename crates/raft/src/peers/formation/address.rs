@@ -4,11 +4,9 @@
 //! name expires. Such a *misdirected* call is refused like any other, but is no evidence against this member.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use http::uri::Authority;
 use http::{HeaderValue, Request, Uri};
-use quorate_base::config::Url;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -32,19 +30,6 @@ impl Peers {
         urls
     }
 
-    /// This member's peer URLs, according to its membership and its flags.
-    fn own_urls(&self) -> impl Iterator<Item = String> {
-        let stored = self.urls(self.member_id).unwrap_or_default();
-        stored.into_iter().chain(self.configured_urls())
-    }
-
-    /// How long the calls of other members may still hang after this one has begun to listen, because its machine was
-    /// off. Zero if only members on the same machine can call it.
-    pub fn redial_time(&self) -> Duration {
-        let is_local = self.own_urls().all(|url| Url::parse(&url).is_ok_and(|url| url.is_local()));
-        if is_local { Duration::ZERO } else { self.timeouts().redial() }
-    }
-
     /// Marks `request` if it has neither this member's id nor the authority of one of its peer URLs.
     pub(in crate::peers) fn mark_if_misdirected<B>(&self, request: &mut Request<B>) {
         let to = request.headers().get(TO).and_then(|id| id.to_str().ok());
@@ -52,7 +37,9 @@ impl Peers {
             return;
         }
         let Some(called) = request.uri().authority() else { return };
-        if !self.own_urls().any(|url| is_address_of(called, &url)) {
+        let stored = self.urls(self.member_id).unwrap_or_default();
+        let mut own = stored.iter().chain(self.configured_urls.get().into_iter().flatten());
+        if !own.any(|url| is_address_of(called, url)) {
             request.headers_mut().insert(MISDIRECTED, HeaderValue::from_static("1"));
         }
     }
@@ -138,19 +125,6 @@ mod tests {
         let peers = Peers::new(LATEST, identity, Arc::new(TcpConnector::default()), Arc::default());
         peers.version().set_cluster_version(ClusterVersion { level: LATEST, incarnation });
         peers
-    }
-
-    #[test]
-    fn only_calls_from_other_machines_can_hang() {
-        let redial_time = |configured: &str, stored: &str| {
-            let peers = member(1, 1, 0xa);
-            peers.set_configured_urls(vec![configured.to_owned()]);
-            peers.update([(1, [stored.to_owned()].as_slice())].into_iter());
-            peers.redial_time().as_secs()
-        };
-        assert_eq!(redial_time("http://localhost:2380", "https://127.0.0.2:2380"), 0);
-        assert_eq!(redial_time("http://m1:2380", "http://localhost:2380"), 1);
-        assert_eq!(redial_time("http://localhost:2380", "http://10.0.0.1:2380"), 1);
     }
 
     /// Whether the sole member 1 of cluster 1, whose host is `own`, is stopped when the leader `from` of another incarnation of
