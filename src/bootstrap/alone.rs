@@ -52,8 +52,22 @@ pub(super) fn call_wait(options: &NodeOptions) -> Duration {
     CALL_ELECTION_TIMEOUTS * options.election_timeout
 }
 
-/// Waits for calls if the member is the sole voter of its data, or `is_founder` of an empty cluster of one. It has accepted
-/// calls `since` then, and only from its own machine if it `is_local`.
+/// The time in which a starting member accepts calls.
+#[derive(Clone, Copy)]
+pub(super) struct Listening {
+    pub(super) since: Instant,
+    /// Whether only members on this machine can call.
+    pub(super) is_local: bool,
+}
+
+impl Listening {
+    /// When the calls of the other members no longer hang.
+    fn reachable_at(self, peers: &Peers) -> Instant {
+        if self.is_local { self.since } else { self.since + peers.timeouts().reconnect() }
+    }
+}
+
+/// Waits for calls if the member is the sole voter of its data, or `is_founder` of an empty cluster of one.
 ///
 /// # Errors
 /// Returns the founder's id if a member of the cluster that it has lost calls.
@@ -61,18 +75,17 @@ pub(super) async fn wait_for_calls(
     files: &OpenedFiles,
     peers: &Peers,
     is_founder: bool,
-    since: Instant,
-    is_local: bool,
+    listening: Listening,
     options: &NodeOptions,
 ) -> Result<(), MemberId> {
-    let reachable_at = if is_local { since } else { since + peers.timeouts().reconnect() };
+    let reachable_at = listening.reachable_at(peers);
     if !is_founder {
         if files.log.is_sole_voter(peers.member_id()) {
             // Once Raft runs, it marks the log as stale and exits, or else delays its campaign by half a timeout.
             drop(timeout_at(reachable_at.into(), peers.stale_disk().detected()).await);
         }
         if files.are_unused() && !files.are_empty() && is_alone(files) {
-            tokio::time::sleep_until((since + call_wait(options)).into()).await;
+            tokio::time::sleep_until((listening.since + call_wait(options)).into()).await;
         }
         return Ok(());
     }

@@ -25,7 +25,7 @@ use quorate_state::IMPORT_LEVEL_MIN;
 use quorate_state::level::{ClusterVersion, FLOOR, Level};
 use quorate_tasks::clock;
 
-use super::alone::{self, ListedElsewhere, ListedMembers};
+use super::alone::{self, ListedElsewhere, ListedMembers, Listening};
 use super::exposure::{Exposed, Exposure};
 use super::files::{MemberFiles, OpenedFiles};
 use super::initial::InitialMembership;
@@ -157,7 +157,7 @@ impl<P: MemberFiles> Boot<P> {
         let peers = self.peers(identity);
         let service = PeerService::new(Arc::clone(&peers), Arc::clone(&self.membership.waiting));
         let is_founder = self.check_alone(identity, &peers).await?;
-        let began = clock::now();
+        let listening = Listening { since: clock::now(), is_local: self.is_local };
         if owner.is_none() {
             // The members of a new cluster query each other, so requests must be served before the files are created.
             serve(&service, &peers);
@@ -197,14 +197,8 @@ impl<P: MemberFiles> Boot<P> {
         rejoin(&peers, &files, &self.node_options).await?;
         // A member with the default settings is only being tried out.
         let may_have_grown = is_founder && (self.advertised_urls.is_some() || !self.is_local);
-        let wait = alone::wait_for_calls(
-            &files,
-            &peers,
-            may_have_grown,
-            began,
-            self.is_local,
-            &self.node_options,
-        );
+        let wait =
+            alone::wait_for_calls(&files, &peers, may_have_grown, listening, &self.node_options);
         wait.await.map_err(BootError::DataLost)?;
         Ok(PreparedMember {
             identity,
