@@ -13,12 +13,10 @@ use parking_lot::Mutex;
 use quorate_tasks::{clock, watch};
 
 use super::connection::{Connector, PeerConnection, PeerError};
+use super::timeouts::BACKOFF_MAX;
 
 /// Each failed probe delays the next by this much more, which spares the name server while a member is down.
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
-
-/// The longest pause between two probes of a link that is down.
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The pause before a search that has failed is repeated at the same return address.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);

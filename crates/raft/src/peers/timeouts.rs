@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use super::link::BACKOFF_MAX;
+/// The longest pause between two probes of a link that is down.
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The most time that [`Timeouts::reconnect`] allows for a connection, however long the election timeout is. TCP repeats
 /// a lost packet within that time, unless it has been trying for long.
