@@ -1,5 +1,5 @@
 //! Scenarios in which a cluster grows from one member. That member's disk is then restored from a copy that lists no
-//! other member.
+//! other member, or lost.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorate::pb::quorate::peer::AddMember;
 use quorate::pb::quorate::peer::change_request::Change;
 use tokio::time::sleep;
 
-use crate::sim::machines::host::{Crash, DiskCopy, OLD_DISK, REMOVED, member_id};
+use crate::sim::machines::host::{Crash, DiskCopy, EMPTY, OLD_DISK, REMOVED, member_id};
 use crate::sim::machines::net::peer_urls;
 use crate::sim::plan::Plan;
 use crate::sim::run::check_convergence;
@@ -111,6 +111,24 @@ fn plan(seed: u64, spares: usize) -> Plan {
     Plan { members: 1, spares, ..Plan::without_faults(seed) }
 }
 
+/// Grows a cluster to three members, and switches the first machine off for a while. Then calls `restart` with an older
+/// copy of its disk. Repeats that for several outages, whose length decides for how much longer the others' calls hang.
+fn after_outages(seed: u64, restart: impl AsyncFn(&SimCluster, &DiskCopy)) -> Vec<String> {
+    let scenario = |off_millis: u64| {
+        let election_timeout = Duration::from_millis(300);
+        let heartbeat_interval = election_timeout / 10;
+        let plan = Plan { election_timeout, heartbeat_interval, ..plan(seed, 2) };
+        run_scenario_in(plan, async |cluster| {
+            let copy = cluster.grow(3).await;
+            cluster.put(1, KEYS, 100).await;
+            cluster.hosts[0].crash(Crash::PowerLoss).await;
+            sleep(Duration::from_millis(off_millis)).await;
+            restart(cluster, &copy).await;
+        })
+    };
+    [500, 1750, 5000, 5500].into_iter().flat_map(scenario).collect()
+}
+
 /// Regression: the copy lists no other member, so the restored member led again and answered from the old state.
 pub(crate) fn a_first_member_is_restored_beside_two(seed: u64) -> Vec<String> {
     run_scenario_in(plan(seed, 2), async |cluster| {
@@ -148,20 +166,44 @@ pub(crate) fn a_first_member_is_restored_beside_one(seed: u64) -> Vec<String> {
 /// Regression: the machine was off while its disk was restored. The others' attempts to connect still hung when the
 /// member stopped waiting for a call, so it led again.
 pub(crate) fn a_first_member_is_restored_while_it_is_off(seed: u64) -> Vec<String> {
-    // How long the machine is off decides for how much longer the attempts hang.
-    let scenario = |off_millis: u64| {
-        let election_timeout = Duration::from_millis(300);
-        let heartbeat_interval = election_timeout / 10;
-        let plan = Plan { election_timeout, heartbeat_interval, ..plan(seed, 2) };
-        run_scenario_in(plan, async |cluster| {
-            let copy = cluster.grow(3).await;
-            cluster.put(1, KEYS, 100).await;
-            cluster.hosts[0].crash(Crash::PowerLoss).await;
-            sleep(Duration::from_millis(off_millis)).await;
-            cluster.restore_first(&copy).await;
-        })
-    };
-    [500, 1750, 5000, 5500].into_iter().flat_map(scenario).collect()
+    after_outages(seed, async |cluster, copy| cluster.restore_first(copy).await)
+}
+
+/// With an empty disk, the first member's flags describe a new cluster of one. It must not form that cluster.
+pub(crate) fn a_first_member_loses_its_disk_while_it_is_off(seed: u64) -> Vec<String> {
+    after_outages(seed, async |cluster, _| {
+        let first = &cluster.hosts[0];
+        first.allow_error(EMPTY);
+        first.wipe_disk();
+        first.start().await;
+        if !first.is_lost() {
+            let rule = "a first member without its data forms no cluster (src/bootstrap/alone.rs)";
+            cluster.violated(rule, "it starts".to_owned());
+        }
+    })
+}
+
+/// The restored member gets a call, and is killed before its wait for calls would have ended. It must remember the call,
+/// because the others may be unreachable at its next start.
+pub(crate) fn a_first_member_is_killed_soon_after_its_restore(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 2), async |cluster| {
+        let copy = cluster.grow(3).await;
+        let first = &cluster.hosts[0];
+        first.stop().await;
+        cluster.put(1, KEYS, 100).await;
+        first.allow_error(OLD_DISK);
+        first.restore(&copy);
+        let kill = async {
+            sleep(cluster.world.plan.election_timeout * 3 / 2).await;
+            first.interrupt().await;
+        };
+        tokio::join!(biased; first.start(), kill);
+        (1..3).for_each(|at| cluster.block(0, at, true));
+        first.start().await;
+        if !first.is_lost() {
+            cluster.violated(RULE, "it starts again".to_owned());
+        }
+    })
 }
 
 /// The copy lists a learner that has since become a voter. If that voter is unreachable when the first member starts

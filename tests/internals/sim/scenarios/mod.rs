@@ -779,6 +779,14 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
         grown::a_first_member_is_restored_while_it_is_off,
     ),
     (
+        "a_first_member_loses_its_disk_while_it_is_off",
+        grown::a_first_member_loses_its_disk_while_it_is_off,
+    ),
+    (
+        "a_first_member_is_killed_soon_after_its_restore",
+        grown::a_first_member_is_killed_soon_after_its_restore,
+    ),
+    (
         "a_first_member_is_restored_with_its_learner",
         grown::a_first_member_is_restored_with_its_learner,
     ),
