@@ -506,6 +506,9 @@ impl Peers {
             return Err(self.refuse_removed(from, to, metadata));
         }
         if to != self.member_id || from == self.member_id {
+            if self.may_be_for_successor(from, to, metadata) {
+                self.stale_disk.check(from, is_leader)?;
+            }
             let text = format!("this is member {:x}, not {to:x}", self.member_id);
             return Err(tonic::Status::failed_precondition(text));
         }

@@ -6,6 +6,8 @@
 //! made, and this member's log has no record of them. If this member kept running, it would elect itself again,
 //! acknowledge writes that the other members later overwrite, and serve reads from the old copy.
 //!
+//! The unknown member may also call another id at this member's peer URL, because this member has been replaced since.
+//!
 //! A learner's conflicting entries prove nothing if it has applied an entry that this process wrote as the leader. Then
 //! the learner's disk has been replaced.
 //!

@@ -169,6 +169,18 @@ pub(crate) fn a_first_member_is_restored_while_it_is_off(seed: u64) -> Vec<Strin
     after_outages(seed, async |cluster, copy| cluster.restore_first(copy).await)
 }
 
+/// Regression: the others called the member's successor. It refused those calls without looking at the caller, and
+/// served a second cluster for good.
+pub(crate) fn a_first_member_is_restored_over_its_successor(seed: u64) -> Vec<String> {
+    run_scenario_in(plan(seed, 2), async |cluster| {
+        let copy = cluster.grow(3).await;
+        cluster.put(1, KEYS, 100).await;
+        cluster.hosts[0].crash(Crash::Kill).await;
+        cluster.replace_first().await;
+        cluster.restore_first(&copy).await;
+    })
+}
+
 /// With an empty disk, the first member's flags describe a new cluster of one. It must not form that cluster.
 pub(crate) fn a_first_member_loses_its_disk_while_it_is_off(seed: u64) -> Vec<String> {
     after_outages(seed, async |cluster, _| {

@@ -779,6 +779,10 @@ pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
         grown::a_first_member_is_restored_while_it_is_off,
     ),
     (
+        "a_first_member_is_restored_over_its_successor",
+        grown::a_first_member_is_restored_over_its_successor,
+    ),
+    (
         "a_first_member_loses_its_disk_while_it_is_off",
         grown::a_first_member_loses_its_disk_while_it_is_off,
     ),

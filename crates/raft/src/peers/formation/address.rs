@@ -49,6 +49,18 @@ impl Peers {
         metadata.contains_key(MISDIRECTED)
     }
 
+    /// Whether the call of `from`, which belongs to this formation, may be meant for a member `to` that has replaced this
+    /// one at its peer URL. Only a caller with data that has not been removed can show that. No member has the id 0.
+    pub(in crate::peers) fn may_be_for_successor(
+        &self,
+        from: u64,
+        to: u64,
+        metadata: &MetadataMap,
+    ) -> bool {
+        let may_be_current = incarnation_in(metadata) != 0 && !self.removed_members.contains(from);
+        may_be_current && to != 0 && !Peers::is_misdirected(metadata)
+    }
+
     /// Refuses the member `from` of `cluster_id` if its call is misdirected, and comes from another formation.
     pub(in crate::peers) fn check_address(
         &self,
@@ -127,19 +139,24 @@ mod tests {
         peers
     }
 
+    /// The metadata with which `peers`, whose host is `own`, receives a call of `caller` to the member `to` at `host`.
+    fn received(peers: &Peers, caller: &Peers, to: u64, host: &str) -> MetadataMap {
+        peers.set_configured_urls(vec!["http://own:2380".to_owned()]);
+        let mut request = Request::post(format!("http://{host}:2380/")).body(()).unwrap();
+        *request.headers_mut() = caller.request(to, ()).into_parts().0.into_headers();
+        peers.mark_if_misdirected(&mut request);
+        MetadataMap::from_headers(request.into_parts().0.headers)
+    }
+
     /// Whether the sole member 1 of cluster 1, whose host is `own`, is stopped when the leader `from` of another incarnation of
     /// `cluster` calls `host`.
     fn is_stopped_by(cluster: u64, from: u64, host: &str) -> bool {
         let caller = member(cluster, from, 0xb);
         let peers = member(1, 1, 0xa);
         peers.set_voters([1].into_iter());
-        peers.set_configured_urls(vec!["http://own:2380".to_owned()]);
-        let mut request = Request::post(format!("http://{host}:2380/")).body(()).unwrap();
-        *request.headers_mut() = caller.request(3, ()).into_parts().0.into_headers();
+        let mut metadata = received(&peers, &caller, 3, host);
         // The leader reports that it has a majority.
-        request.headers_mut().insert("quorate-succession", "0,,0,".parse().unwrap());
-        peers.mark_if_misdirected(&mut request);
-        let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
+        metadata.insert("quorate-succession", "0,,0,".parse().unwrap());
         peers.check_leader(&metadata).expect_err("the call is refused");
         peers.exclusion().is_some() || peers.version().foreign_member().now_or_never().is_some()
     }
@@ -150,6 +167,23 @@ mod tests {
         for (cluster, from) in [(2, 2), (2, 1), (1, 2)] {
             assert!(is_stopped_by(cluster, from, "own"), "{cluster} {from}");
             assert!(!is_stopped_by(cluster, from, "other"), "{cluster} {from}");
+        }
+    }
+
+    #[test]
+    fn only_a_current_member_that_calls_this_url_shows_a_successor() {
+        let peers = member(1, 1, 0xa);
+        peers.removed_members.set(&[4]);
+        for (from, incarnation, to, host, expected) in [
+            (2, 0xa, 3, "own", true),
+            (2, 0xa, 3, "other", false),
+            (2, 0xa, 0, "own", false),
+            (2, 0, 3, "own", false),
+            (4, 0xa, 3, "own", false),
+        ] {
+            let metadata = received(&peers, &member(1, from, incarnation), to, host);
+            let is_shown = peers.may_be_for_successor(from, to, &metadata);
+            assert_eq!(is_shown, expected, "{from} {incarnation} {to} {host}");
         }
     }
 }
