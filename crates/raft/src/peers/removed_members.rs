@@ -79,6 +79,11 @@ impl RemovedMembers {
         self.removed.read().contains(&member)
     }
 
+    /// Whether no member was ever removed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.removed.read().is_empty()
+    }
+
     /// Whether [`RemovedMembers::confirm`] has been called.
     pub(super) fn is_confirmed(&self) -> bool {
         self.is_confirmed.load(Relaxed)

@@ -7,6 +7,7 @@
 //! acknowledge writes that the other members later overwrite, and serve reads from the old copy.
 //!
 //! The unknown member may also call another id at this member's peer URL, because this member has been replaced since.
+//! `formation/address.rs` decides which of those calls count.
 //!
 //! A learner's conflicting entries prove nothing if it has applied an entry that this process wrote as the leader. Then
 //! the learner's disk has been replaced.

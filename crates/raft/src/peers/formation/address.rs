@@ -11,6 +11,8 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::Formation;
+use crate::log::LogStore;
+use crate::peers::health::reports_majority;
 use crate::peers::{Peers, TO, incarnation_in};
 
 /// Marks a misdirected call for the service, which sees no URI. It is never sent.
@@ -50,15 +52,25 @@ impl Peers {
     }
 
     /// Whether the call of `from`, which belongs to this formation, may be meant for a member `to` that has replaced this
-    /// one at its peer URL. Only a caller with data that has not been removed can show that. No member has the id 0.
+    /// one at its peer URL.
+    ///
+    /// If this member has had others, it may be the successor itself: a forced recovery can leave behind members that it
+    /// has never heard of, and they keep calling the old URLs. Then only a leader with a majority is believed.
     pub(in crate::peers) fn may_be_for_successor(
         &self,
         from: u64,
         to: u64,
         metadata: &MetadataMap,
     ) -> bool {
-        let may_be_current = incarnation_in(metadata) != 0 && !self.removed_members.contains(from);
-        may_be_current && to != 0 && !Peers::is_misdirected(metadata)
+        // No member has the id 0, and a caller without an incarnation knows only its flags.
+        if Peers::is_misdirected(metadata) || to == 0 || incarnation_in(metadata) == 0 {
+            return false;
+        }
+        let removed = &self.removed_members;
+        let has_had_others =
+            !removed.is_empty() || self.copied_disk.log().is_some_and(LogStore::has_listed_several);
+        let is_between_current = !removed.contains(from) && !removed.contains(to);
+        !has_had_others || (is_between_current && reports_majority(metadata) == Some(true))
     }
 
     /// Refuses the member `from` of `cluster_id` if its call is misdirected, and comes from another formation.
@@ -148,6 +160,10 @@ mod tests {
         MetadataMap::from_headers(request.into_parts().0.headers)
     }
 
+    fn report_majority(metadata: &mut MetadataMap) {
+        metadata.insert("quorate-succession", "0,,0,".parse().unwrap());
+    }
+
     /// Whether the sole member 1 of cluster 1, whose host is `own`, is stopped when the leader `from` of another incarnation of
     /// `cluster` calls `host`.
     fn is_stopped_by(cluster: u64, from: u64, host: &str) -> bool {
@@ -155,8 +171,7 @@ mod tests {
         let peers = member(1, 1, 0xa);
         peers.set_voters([1].into_iter());
         let mut metadata = received(&peers, &caller, 3, host);
-        // The leader reports that it has a majority.
-        metadata.insert("quorate-succession", "0,,0,".parse().unwrap());
+        report_majority(&mut metadata);
         peers.check_leader(&metadata).expect_err("the call is refused");
         peers.exclusion().is_some() || peers.version().foreign_member().now_or_never().is_some()
     }
@@ -171,19 +186,34 @@ mod tests {
     }
 
     #[test]
-    fn only_a_current_member_that_calls_this_url_shows_a_successor() {
+    fn only_a_member_with_data_that_calls_this_url_shows_a_successor() {
+        let peers = member(1, 1, 0xa);
+        for (incarnation, to, host, expected) in [
+            (0xa, 3, "own", true),
+            (0xa, 3, "other", false),
+            (0xa, 0, "own", false),
+            (0, 3, "own", false),
+        ] {
+            let metadata = received(&peers, &member(1, 2, incarnation), to, host);
+            let is_shown = peers.may_be_for_successor(2, to, &metadata);
+            assert_eq!(is_shown, expected, "{incarnation} {to} {host}");
+        }
+    }
+
+    /// A member that a forced recovery has left behind must not stop the only member with current data.
+    #[test]
+    fn after_removals_only_a_leader_with_a_majority_shows_a_successor() {
         let peers = member(1, 1, 0xa);
         peers.removed_members.set(&[4]);
-        for (from, incarnation, to, host, expected) in [
-            (2, 0xa, 3, "own", true),
-            (2, 0xa, 3, "other", false),
-            (2, 0xa, 0, "own", false),
-            (2, 0, 3, "own", false),
-            (4, 0xa, 3, "own", false),
-        ] {
-            let metadata = received(&peers, &member(1, from, incarnation), to, host);
+        for (from, to, has_majority, expected) in
+            [(2, 3, true, true), (2, 3, false, false), (2, 4, true, false), (4, 3, true, false)]
+        {
+            let mut metadata = received(&peers, &member(1, from, 0xa), to, "own");
+            if has_majority {
+                report_majority(&mut metadata);
+            }
             let is_shown = peers.may_be_for_successor(from, to, &metadata);
-            assert_eq!(is_shown, expected, "{from} {incarnation} {to} {host}");
+            assert_eq!(is_shown, expected, "{from} {to} {has_majority}");
         }
     }
 }
