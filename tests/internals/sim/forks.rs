@@ -266,10 +266,11 @@ impl SimCluster {
         copy
     }
 
-    /// Ends all faults, including the noise of the links.
+    /// Ends all faults, including the noise of the links, and waits for the connections that they have left stuck.
     async fn calm_down(&self, nemesis: &mut Nemesis<'_>) {
         self.world.net.set_default(Link::default());
         nemesis.heal().await;
+        self.wait_for("no connection is stuck", || !self.world.net.has_stuck_connection()).await;
     }
 
     fn diverged(&self) -> BTreeSet<usize> {

@@ -231,6 +231,11 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
+    /// Whether a connection still waits for its pings to time out. [`Net::heal`] does not end that.
+    pub(crate) fn has_stuck_connection(&self) -> bool {
+        self.inner.state.lock().dialed.iter().any(|dialed| dialed.is_open && dialed.is_stuck)
+    }
+
     /// Breaks all connections between two endpoints.
     pub(crate) fn cut(&self, one: usize, other: usize) {
         let mut state = self.inner.state.lock();
