@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use openraft::storage::RaftLogStorage;
 use openraft::{EntryPayload, RaftLogReader};
 use quorate::pb::etcdserverpb::{PutRequest, RangeRequest};
 use quorate::raft::log::LogStore;
@@ -113,6 +114,7 @@ pub(crate) fn in_prepared_simulation<T>(
         let hosts: Rc<[Arc<Host>]> = (0..world.plan.members + world.plan.spares)
             .map(|number| Host::new(number, &world))
             .collect();
+        check_refusals(&world, &hosts);
         prepare(&hosts);
         // All members start at once, since members of a new cluster wait for each other.
         let started = join_all(hosts.iter().map(|host| host.start()));
@@ -241,6 +243,24 @@ pub(crate) async fn monitor(world: &World, hosts: &[Arc<Host>]) {
             check_log(&world.checks, host.number, log, seen).await;
         }
     }
+}
+
+/// Checks each refusal of a candidate as it happens, because a later commit would make a wrong refusal look right.
+fn check_refusals(world: &World, hosts: &[Arc<Host>]) {
+    // The checks and the hosts own the log, so its callback must not own them.
+    let checks = Arc::downgrade(&world.checks);
+    let hosts = Vec::from_iter(hosts.iter().map(Arc::downgrade));
+    world.log.on_refusal(move |line| {
+        let logs = hosts.iter().filter_map(|host| host.upgrade()?.with(|_, log| log.clone()));
+        let committed = Vec::from_iter(logs.filter_map(last_committed));
+        checks.upgrade().expect("the checks outlive the members").refused(line, &committed);
+    });
+}
+
+/// The term, leader and index of the last entry that `log` holds as committed.
+fn last_committed(mut log: LogStore) -> Option<[u64; 3]> {
+    let id = log.read_committed().now_or_never().expect("it is in memory").unwrap()?;
+    Some([id.leader_id.term.0, id.leader_id.node_id, id.index])
 }
 
 /// Checks the new entries of `log`. Also rechecks some earlier entries, because they may have been overwritten.

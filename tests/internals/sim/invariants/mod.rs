@@ -89,7 +89,6 @@ impl Checks {
 
     /// The violations so far.
     pub(crate) fn violations(&self) -> Vec<String> {
-        self.check_refusals();
         let inner = self.inner.lock();
         let alarm = no_false_alarm::check(&self.log).filter(|_| inner.altered.is_empty());
         let fork = no_fork::check(&self.log).filter(|_| !inner.may_fork);
@@ -123,7 +122,6 @@ impl Checks {
     pub(crate) fn committed(&self, member: usize, batch: &Batch) {
         let Some(commit) = decode(batch) else { return };
         traces::applied(member, commit.index);
-        self.check_refusals();
         let mut inner = self.inner.lock();
         inner.refused.applied(&commit);
         inner.commits += 1;
@@ -139,15 +137,13 @@ impl Checks {
         }
     }
 
-    /// Checks the candidates that were refused since the last commit.
-    fn check_refusals(&self) {
-        for line in self.log.take_refusals() {
-            let inner = self.inner.lock();
-            let found = inner.refused.check(&line).filter(|_| !inner.may_fork);
-            drop(inner);
-            if let Some((rule, text)) = found {
-                self.violated(rule, text);
-            }
+    /// Checks the refusal of a candidate in `line`, given the last `committed` entry of each running member.
+    pub(crate) fn refused(&self, line: &str, committed: &[[u64; 3]]) {
+        let inner = self.inner.lock();
+        let found = inner.refused.check(line, committed).filter(|_| !inner.may_fork);
+        drop(inner);
+        if let Some((rule, text)) = found {
+            self.violated(rule, text);
         }
     }
 

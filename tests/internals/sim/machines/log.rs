@@ -33,8 +33,10 @@ struct Inner {
     text: Mutex<String>,
     difference: OnceLock<String>,
     fork: OnceLock<String>,
-    refusals: Mutex<Vec<String>>,
+    on_refusal: OnceLock<LineCallback>,
 }
+
+type LineCallback = Box<dyn Fn(&str) + Send + Sync>;
 
 impl EventLog {
     /// Creates a log that starts at the current simulated time.
@@ -45,7 +47,7 @@ impl EventLog {
             text: Mutex::default(),
             difference: OnceLock::new(),
             fork: OnceLock::new(),
-            refusals: Mutex::default(),
+            on_refusal: OnceLock::new(),
         };
         EventLog { inner: Arc::new(inner) }
     }
@@ -86,9 +88,9 @@ impl EventLog {
         self.inner.fork.get().map(String::as_str)
     }
 
-    /// The lines since the last call in which a voter has refused a candidate for its history.
-    pub(crate) fn take_refusals(&self) -> Vec<String> {
-        std::mem::take(&mut self.inner.refusals.lock())
+    /// Calls `callback` with each line in which a voter refuses a candidate for its history, as it is written.
+    pub(crate) fn on_refusal(&self, callback: impl Fn(&str) + Send + Sync + 'static) {
+        assert!(self.inner.on_refusal.set(Box::new(callback)).is_ok(), "a log has one callback");
     }
 
     /// Captures the log output of members on this thread while the guard lives.
@@ -129,7 +131,8 @@ impl io::Write for Line {
             self.0.inner.fork.get_or_init(|| format!("{source}: {}", text.trim()));
         }
         if text.contains(REFUSAL) {
-            self.0.inner.refusals.lock().push(format!("{source}: {}", text.trim()));
+            let callback = self.0.inner.on_refusal.get().expect("it is set before members start");
+            callback(&format!("{source}: {}", text.trim()));
         }
         Ok(bytes.len())
     }
