@@ -169,11 +169,14 @@ pub(crate) async fn play(cluster: &SimCluster, story: &Story) -> FaultCounts {
         counts.extend(copy.describe(cluster, fork_index).map(|kind| (kind, 1)));
 
         if story.after_swap.is_zero() {
+            // No wait follows the swap, so that it cannot hide a slow detection.
+            cluster.calm_down(&mut nemesis).await;
+            side.swap(story, &copy).await;
+        } else {
+            side.swap(story, &copy).await;
+            nemesis.run(now() + story.after_swap).await;
             cluster.calm_down(&mut nemesis).await;
         }
-        side.swap(story, &copy).await;
-        nemesis.run(now() + story.after_swap).await;
-        cluster.calm_down(&mut nemesis).await;
         side.check_taken_out().await;
         side.check_no_commit().await;
         side.check_real_members_serve().await;
@@ -266,11 +269,12 @@ impl SimCluster {
         copy
     }
 
-    /// Ends all faults, including the noise of the links, and waits for the connections that they have left stuck.
+    /// Ends all faults, including the noise of the links, and waits for the calls that they still hold up. A leader
+    /// sends one heartbeat at a time to each follower, so one delayed frame can stop their comparison for seconds.
     async fn calm_down(&self, nemesis: &mut Nemesis<'_>) {
         self.world.net.set_default(Link::default());
         nemesis.heal().await;
-        self.wait_for("no connection is stuck", || !self.world.net.has_stuck_connection()).await;
+        self.world.net.drain().await;
     }
 
     fn diverged(&self) -> BTreeSet<usize> {

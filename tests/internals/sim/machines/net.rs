@@ -172,6 +172,8 @@ struct State {
     dialed: Vec<Dialed>,
     /// Whether the first peer URL of every member is unreachable.
     is_first_down: bool,
+    /// When the last frame in flight arrives, or the last call on a dead connection times out.
+    busy_until: Instant,
     counts: Counts,
 }
 
@@ -194,6 +196,7 @@ impl Net {
             endpoints: BTreeMap::new(),
             dialed: Vec::new(),
             is_first_down: false,
+            busy_until: now(),
             counts: Counts::default(),
         };
         Net { inner: Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }) }
@@ -231,9 +234,17 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
-    /// Whether a connection still waits for its pings to time out. [`Net::heal`] does not end that.
-    pub(crate) fn has_stuck_connection(&self) -> bool {
-        self.inner.state.lock().dialed.iter().any(|dialed| dialed.is_open && dialed.is_stuck)
+    /// Waits for the calls that past faults still hold up, because [`Net::heal`] affects only later frames.
+    pub(crate) async fn drain(&self) {
+        let busy_until = self.inner.state.lock().busy_until;
+        sleep_until(busy_until).await;
+    }
+
+    /// Waits for the `timeout` of a connection that carries nothing more.
+    async fn time_out(&self, timeout: Duration) {
+        let deadline = now() + timeout;
+        self.inner.state.lock().stay_busy_until(deadline);
+        sleep_until(deadline).await;
     }
 
     /// Breaks all connections between two endpoints.
@@ -330,6 +341,7 @@ impl Net {
             link_state.free_at = link_state.free_at.max(moment) + takes;
             due = due.max(link_state.free_at + delay);
         }
+        state.stay_busy_until(due);
         Delivery { due, is_lost }
     }
 
@@ -345,7 +357,7 @@ impl Net {
         state.dialed[connection].is_stuck = true;
         let net = self.clone();
         spawn_outside(async move {
-            sleep(PING_TIME).await;
+            net.time_out(PING_TIME).await;
             let dialed = &mut net.inner.state.lock().dialed[connection];
             dialed.is_open = false;
             dialed.is_reset = true;
@@ -480,6 +492,10 @@ struct Delivery {
 }
 
 impl State {
+    fn stay_busy_until(&mut self, moment: Instant) {
+        self.busy_until = self.busy_until.max(moment);
+    }
+
     /// Makes members dial again on the chosen routes.
     fn close(&mut self, is_chosen: impl Fn((usize, usize)) -> bool) {
         for dialed in self.dialed.iter_mut().filter(|dialed| is_chosen(dialed.route)) {
@@ -675,7 +691,7 @@ impl Stream {
                 .wait_delivery((self.to, self.from), 100, self.connection_timeout)
                 .await;
         }
-        sleep(self.connection_timeout).await;
+        self.net.time_out(self.connection_timeout).await;
         Ok(())
     }
 
@@ -922,7 +938,7 @@ async fn forward_frames(
         if is_on {
             call.net.wait_delivery(route, 50, call.connection_timeout).await?;
         } else {
-            sleep(call.connection_timeout).await;
+            call.net.time_out(call.connection_timeout).await;
         }
         Err(reset())
     };
