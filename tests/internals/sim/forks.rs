@@ -169,7 +169,7 @@ pub(crate) async fn play(cluster: &SimCluster, story: &Story) -> FaultCounts {
         counts.extend(copy.describe(cluster, fork_index).map(|kind| (kind, 1)));
 
         if story.after_swap.is_zero() {
-            // No wait follows the swap, so that it cannot hide a slow detection.
+            // Calm down first, because draining the network after the swap could hide a slow detection.
             cluster.calm_down(&mut nemesis).await;
             side.swap(story, &copy).await;
         } else {
@@ -269,7 +269,7 @@ impl SimCluster {
         copy
     }
 
-    /// Ends all faults, including the noise of the links, and waits for the calls that they still hold up. A leader
+    /// Ends all faults, including the noise of the links, and waits until they can hold up no call. A leader
     /// sends one heartbeat at a time to each follower, so one delayed frame can stop their comparison for seconds.
     async fn calm_down(&self, nemesis: &mut Nemesis<'_>) {
         self.world.net.set_default(Link::default());

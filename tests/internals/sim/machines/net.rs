@@ -234,13 +234,14 @@ impl Net {
         self.inner.changed.notify_waiters();
     }
 
-    /// Waits for the calls that past faults still hold up, because [`Net::heal`] affects only later frames.
+    /// Waits until past faults can hold up no call, because [`Net::heal`] affects only later frames. This is an upper
+    /// bound: it includes calls that have been dropped since.
     pub(crate) async fn drain(&self) {
         let busy_until = self.inner.state.lock().busy_until;
         sleep_until(busy_until).await;
     }
 
-    /// Waits for the `timeout` of a connection that carries nothing more.
+    /// Waits for the `timeout` of a connection to a machine that is off.
     async fn time_out(&self, timeout: Duration) {
         let deadline = now() + timeout;
         self.inner.state.lock().stay_busy_until(deadline);
@@ -355,9 +356,10 @@ impl Net {
             return;
         }
         state.dialed[connection].is_stuck = true;
+        state.stay_busy_until(now() + PING_TIME);
         let net = self.clone();
         spawn_outside(async move {
-            net.time_out(PING_TIME).await;
+            sleep(PING_TIME).await;
             let dialed = &mut net.inner.state.lock().dialed[connection];
             dialed.is_open = false;
             dialed.is_reset = true;
